@@ -214,14 +214,10 @@ impl Node {
             .map_or(0, |time| self.cluster_time_at(now).0.saturating_sub(time.0))
     }
 
-    /// The cluster time, in microseconds, from the last entry that this leader has from earlier
-    /// terms to its own first entry. Zero once that is applied, or if this server does not lead.
-    pub fn inherited_gap_us(&self) -> u64 {
-        let first = self.leader().map(|leader| leader.first_index_of_term);
-        let Some(first) = first.filter(|&first| first > self.log.last_applied) else { return 0 };
-        self.log
-            .time_at(first)
-            .map_or(0, |time| time.0.saturating_sub(self.log.time_before(first).0))
+    /// The time for which the leadership transfer in progress has blocked proposals, in
+    /// microseconds. Zero if there is none.
+    pub fn transfer_duration_us(&self, now: Time) -> u64 {
+        self.leader().and_then(|it| it.transfer.as_ref()).map_or(0, |it| now.since_us(it.began))
     }
 
     /// The match index of each follower. Empty unless this server is the leader.

@@ -295,7 +295,7 @@ impl RaftLog {
 
     /// The timestamp of the entry that precedes `index`. The entry at `index` must not have been
     /// applied.
-    pub(crate) fn time_before(&self, index: Index) -> ClusterTime {
+    fn time_before(&self, index: Index) -> ClusterTime {
         let before = self.recent_from(index.previous()).next();
         let known =
             before.filter(|entry| entry.id.index < index && entry.id.index > self.last_applied);

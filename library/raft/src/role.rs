@@ -181,6 +181,7 @@ impl Leader {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Transfer {
     pub(crate) target: NodeId,
+    pub(crate) began: Time,
     pub(crate) deadline: Time,
     /// Whether TimeoutNow has been sent to the target.
     pub(crate) sent: bool,

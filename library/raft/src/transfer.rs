@@ -86,7 +86,8 @@ impl Leading<'_> {
         }
         if target != self.id {
             let deadline = self.now.after(timeout_us);
-            self.leader.transfer = Some(Transfer { target, deadline, sent: false });
+            self.leader.transfer =
+                Some(Transfer { target, began: self.now, deadline, sent: false });
             self.outbox.event(Event::TransferStarted { target });
         }
         Ok(())
@@ -104,13 +105,21 @@ impl Leading<'_> {
         }
     }
 
-    /// Aborts a leadership transfer whose deadline has passed.
+    /// Aborts a leadership transfer whose deadline has passed, or whose target is silent.
     ///
     /// Thesis §3.10: "If leadership transfer does not complete after about an election timeout, the
     /// prior leader aborts the transfer and resumes accepting client requests."
     pub(crate) fn abort_late_transfer(&mut self) {
-        if let Some(transfer) =
-            self.leader.transfer.take_if(|transfer| transfer.deadline <= self.now)
+        let is_silent = |transfer: &Transfer| {
+            self.leader.progress.get(&transfer.target).is_some_and(|it| {
+                self.now.since_us(it.last_heard.max(transfer.began))
+                    >= self.options.election_timeout_us
+            })
+        };
+        if let Some(transfer) = self
+            .leader
+            .transfer
+            .take_if(|transfer| transfer.deadline <= self.now || is_silent(transfer))
         {
             self.outbox.event(Event::TransferAborted { target: transfer.target });
         }

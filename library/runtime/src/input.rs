@@ -34,8 +34,8 @@ pub(crate) enum Input {
         messages: Vec<PeerMessage>,
         bytes: usize,
     },
-    /// A bulk message from a peer has been arriving for `duration`, and is still incomplete.
-    Receiving { peer: NodeId, duration: Duration },
+    /// More bytes of a bulk message have arrived from a peer, but it is still incomplete.
+    Receiving { peer: NodeId },
     /// A connection to or from a peer has broken.
     Unreachable { peer: NodeId },
     /// The messages to a peer have moved to or from a relay, and some may be lost.

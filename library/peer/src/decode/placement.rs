@@ -13,6 +13,7 @@ pub(crate) fn parse_latency_probe(probe: pb::LatencyProbe) -> Result<PeerMessage
     Ok(PeerMessage::Placement(PlacementMessage::Probe {
         id: ProbeId { incarnation: probe.incarnation, sent_at: Time(probe.sent_at_us) },
         transfer: probe.transfer.map(parse_notice).transpose()?,
+        timer_grace_us: probe.timer_grace_us,
     }))
 }
 
@@ -48,6 +49,7 @@ pub(crate) fn parse_latency_reply(reply: pb::LatencyReply) -> Result<PeerMessage
     let round_trips = pairs.map(|(peer, us)| node_id(peer).map(|peer| (peer, us)));
     Ok(PeerMessage::Placement(PlacementMessage::Reply {
         id: ProbeId { incarnation: reply.incarnation, sent_at: Time(reply.sent_at_us) },
+        oldest_forward: reply.oldest_forward,
         report: LatencyReport {
             round_trips_us: round_trips.collect::<Result<_, _>>()?,
             disk_us: reply.disk_us,

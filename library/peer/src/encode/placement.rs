@@ -7,23 +7,27 @@ use crate::pb::transfer_notice::Reason;
 
 pub(crate) fn placement(message: &PlacementMessage) -> pb::frame::Body {
     match message {
-        PlacementMessage::Probe { id, transfer } => {
+        PlacementMessage::Probe { id, transfer, timer_grace_us } => {
             pb::frame::Body::LatencyProbe(pb::LatencyProbe {
                 incarnation: id.incarnation,
                 sent_at_us: id.sent_at.0,
                 transfer: transfer.map(notice),
+                timer_grace_us: *timer_grace_us,
             })
         }
-        PlacementMessage::Reply { id, report } => pb::frame::Body::LatencyReply(pb::LatencyReply {
-            incarnation: id.incarnation,
-            sent_at_us: id.sent_at.0,
-            peers: report.round_trips_us.iter().map(|(peer, _)| peer.as_u64()).collect(),
-            round_trips_us: report.round_trips_us.iter().map(|&(_, us)| us).collect(),
-            disk_us: report.disk_us,
-            scheduling_us: report.scheduling_us,
-            can_lead: report.can_lead,
-            idle_us: report.idle_us,
-        }),
+        PlacementMessage::Reply { id, report, oldest_forward } => {
+            pb::frame::Body::LatencyReply(pb::LatencyReply {
+                incarnation: id.incarnation,
+                sent_at_us: id.sent_at.0,
+                peers: report.round_trips_us.iter().map(|(peer, _)| peer.as_u64()).collect(),
+                round_trips_us: report.round_trips_us.iter().map(|&(_, us)| us).collect(),
+                disk_us: report.disk_us,
+                scheduling_us: report.scheduling_us,
+                can_lead: report.can_lead,
+                idle_us: report.idle_us,
+                oldest_forward: *oldest_forward,
+            })
+        }
     }
 }
 

@@ -1003,6 +1003,9 @@ pub struct LatencyProbe {
     /// The sender's latest leadership transfer, if it is recent.
     #[prost(message, optional, tag = "3")]
     pub transfer: ::core::option::Option<TransferNotice>,
+    /// The time by which the sender fires the state machine's timers late.
+    #[prost(uint64, tag = "4")]
+    pub timer_grace_us: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferNotice {
@@ -1097,6 +1100,9 @@ pub struct LatencyReply {
     /// The time since any bytes of an entry or a snapshot arrived; absent while the responder is busy.
     #[prost(uint64, optional, tag = "8")]
     pub idle_us: ::core::option::Option<u64>,
+    /// The attempt number of the oldest unfinished write that was forwarded to the prober.
+    #[prost(uint64, optional, tag = "9")]
+    pub oldest_forward: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

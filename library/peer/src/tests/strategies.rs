@@ -263,15 +263,22 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
     let notice = (any_term(), any_node(), reason, any::<u32>()).prop_map(
         |(term, target, reason, attempts)| TransferNotice { term, target, reason, attempts },
     );
-    let probe = (id(), proptest::option::of(notice))
-        .prop_map(|(id, transfer)| PlacementMessage::Probe { id, transfer });
+    let probe = (id(), proptest::option::of(notice), any::<u64>()).prop_map(
+        |(id, transfer, timer_grace_us)| PlacementMessage::Probe { id, transfer, timer_grace_us },
+    );
     let reply =
-        (id(), vec((any_node(), any::<u32>()), 0..4), any::<(u32, u32, bool, Option<u64>)>())
-            .prop_map(|(id, round_trips_us, (disk_us, scheduling_us, can_lead, idle_us))| {
-                let report =
-                    LatencyReport { round_trips_us, disk_us, scheduling_us, can_lead, idle_us };
-                PlacementMessage::Reply { id, report }
-            });
+        (id(), vec((any_node(), any::<u32>()), 0..4), any::<(u32, u32, bool, [Option<u64>; 2])>())
+            .prop_map(
+                |(
+                    id,
+                    round_trips_us,
+                    (disk_us, scheduling_us, can_lead, [idle_us, oldest_forward]),
+                )| {
+                    let report =
+                        LatencyReport { round_trips_us, disk_us, scheduling_us, can_lead, idle_us };
+                    PlacementMessage::Reply { id, report, oldest_forward }
+                },
+            );
     prop_oneof![probe, reply].prop_map(PeerMessage::Placement)
 }
 

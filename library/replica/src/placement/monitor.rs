@@ -193,7 +193,12 @@ impl Monitor {
     /// An upper estimate of the time that a write at `own`, this member, takes without queues in
     /// the network, in microseconds. A write takes up to two round trips, and at each disk waits
     /// for the write before it.
-    pub(crate) fn unqueued_latency_us(&self, configuration: &Configuration, own: NodeId) -> u64 {
+    pub(crate) fn unqueued_latency_us(
+        &self,
+        configuration: &Configuration,
+        own: NodeId,
+        leader: Option<NodeId>,
+    ) -> u64 {
         let own_us = u64::from(self.disk.high()) + u64::from(self.lag.high());
         let us_of = |id| {
             if id == own {
@@ -203,7 +208,7 @@ impl Monitor {
             Some((*shortest_us)? + u64::from(report.disk_us) + u64::from(report.scheduling_us))
         };
         let quorum_us = quorum_value(configuration, Quorum::Commit, |id| us_of(id).map(Reverse));
-        2 * (own_us + quorum_us.map_or(0, |it| it.0))
+        2 * (own_us + quorum_us.map(|it| it.0).max(leader.and_then(us_of)).unwrap_or(0))
     }
 
     /// Whether early commit pays with `leader`, this member, as the leader: it saves a round trip

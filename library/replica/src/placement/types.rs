@@ -31,7 +31,7 @@ pub enum TransferReason {
     Connectivity,
     /// The leader has an [`Impediment`].
     Impeded,
-    /// No quorum receives any bytes of the leader's pending entries.
+    /// The leader's links with a quorum carry no entries, or no forwarded writes.
     Stalled,
     /// The leader's links do not carry the load, so an automatic transfer to it is undone.
     Congested,
@@ -111,6 +111,9 @@ pub enum PlacementMessage {
         id: ProbeId,
         /// The sender's latest leadership transfer, if it is recent.
         transfer: Option<TransferNotice>,
+        /// The time by which the sender fires timers late, in microseconds. Followers remember
+        /// their leader's, in case they succeed it.
+        timer_grace_us: u64,
     },
     /// The response to a probe.
     Reply {
@@ -118,6 +121,9 @@ pub enum PlacementMessage {
         id: ProbeId,
         /// The responder's measurements.
         report: LatencyReport,
+        /// The attempt number of the oldest unfinished write that the responder has forwarded to
+        /// the prober.
+        oldest_forward: Option<u64>,
     },
 }
 
@@ -156,7 +162,7 @@ pub struct LatencyReport {
     /// Whether the member accepts automatic transfers, keeps up with applying, and has disk space.
     pub can_lead: bool,
     /// The time since the member last received any bytes of an entry or a snapshot; `None` while
-    /// it is busy with those that it has.
+    /// it is busy with those that it has, and in a member's own status.
     pub idle_us: Option<u64>,
 }
 

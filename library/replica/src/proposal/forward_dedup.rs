@@ -111,6 +111,11 @@ impl ForwardDedup {
         }
     }
 
+    /// Whether the write that `member` has forwarded in `term` with this number has not arrived.
+    pub(crate) fn is_missing(&self, term: Term, member: NodeId, attempt: u64) -> bool {
+        term > self.term || self.status(member, attempt) == ForwardStatus::New
+    }
+
     /// Whether there is room to record another forwarded write of `member`. If not, the write must
     /// be neither appended nor rejected: its sender will ask for its status later.
     pub(crate) fn has_space(&self, member: NodeId, max_remembered: usize) -> bool {

@@ -175,6 +175,12 @@ impl PendingProposals {
         self.attempts.first_key_value().map_or(self.next_attempt, |(&attempt, _)| attempt)
     }
 
+    /// The number of the oldest unfinished attempt, if it was submitted to the leader of `term`.
+    pub(crate) fn oldest_attempt_in(&self, term: Term) -> Option<u64> {
+        let (&attempt, request) = self.attempts.first_key_value()?;
+        matches!(self.writes[request].stage, Stage::Proposed { term: proposed, .. } if proposed == term).then_some(attempt)
+    }
+
     /// The deadline of the oldest pending write.
     pub(crate) fn next_deadline(&self) -> Time {
         self.writes.first_key_value().map_or(Time::NEVER, |(_, write)| write.deadline)

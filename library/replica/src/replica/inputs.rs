@@ -11,6 +11,7 @@ use crate::identity::{GrantedClaim, Hello, Verdict};
 use crate::log::job::LogDone;
 use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage, TakeoverMessage};
+use crate::placement::types::PlacementMessage;
 
 impl<M: StateMachine> Replica<M> {
     // ---- Time -----------------------------------------------------------------------------------
@@ -40,7 +41,8 @@ impl<M: StateMachine> Replica<M> {
                 && !self.takeover.is_inheriting(node);
             let is_healthy =
                 self.has_caught_up() && !node.is_apply_paused() && !self.is_low_on_space();
-            self.placement.run_round(&mut self.shared, is_active, is_healthy);
+            let grace_us = self.requests.timer_grace_us();
+            self.placement.run_round(&mut self.shared, is_active, is_healthy, grace_us);
         }
     }
 
@@ -124,6 +126,7 @@ impl<M: StateMachine> Replica<M> {
         match message {
             PeerMessage::Raft(envelope) => self.step_raft(from, envelope),
             PeerMessage::Forward(forward) => {
+                self.placement.on_forward_bytes(self.shared.now, from);
                 let level = self.levels.allowed_level(self.slot.cluster());
                 self.requests.on_forward(
                     &mut self.shared,
@@ -171,9 +174,7 @@ impl<M: StateMachine> Replica<M> {
                 self.takeover.on_state_report(&mut self.shared, self.slot.cluster(), from, report);
             }
             PeerMessage::Repair(repair) => self.on_repair(from, repair),
-            PeerMessage::Placement(message) => {
-                self.placement.on_message(&mut self.shared, from, message);
-            }
+            PeerMessage::Placement(message) => self.on_placement_message(from, message),
             PeerMessage::ExtendTimers(message) => {
                 let level = self.levels.allowed_level(self.slot.cluster());
                 self.requests.on_extend_timers(&mut self.shared, level, from, message);
@@ -182,6 +183,25 @@ impl<M: StateMachine> Replica<M> {
                 self.requests.on_extension_reply(&mut self.shared, from, reply);
             }
         }
+    }
+
+    /// Handles a probe or its reply, which also show for how long the peer's commands have waited.
+    fn on_placement_message(&mut self, from: NodeId, message: PlacementMessage) {
+        let term = self.shared.node.current_term();
+        let is_from_leader = self.shared.is_leader(from, term);
+        let leads = self.shared.is_leader(self.shared.node.id(), term);
+        let wait_us = match message {
+            PlacementMessage::Probe { timer_grace_us, .. } if is_from_leader => timer_grace_us,
+            PlacementMessage::Reply { oldest_forward, .. } if leads => {
+                let is_missing =
+                    oldest_forward.is_some_and(|it| self.requests.lacks_forward(term, from, it));
+                self.placement.on_forward_report(self.shared.now, from, is_missing)
+            }
+            PlacementMessage::Probe { .. } | PlacementMessage::Reply { .. } => 0,
+        };
+        self.requests.on_remote_wait(&self.shared, wait_us);
+        let oldest_forward = self.requests.oldest_attempt_in(term).filter(|_| is_from_leader);
+        self.placement.on_message(&mut self.shared, from, message, oldest_forward);
     }
 
     fn step_raft(&mut self, from: NodeId, envelope: Envelope) {
@@ -231,15 +251,16 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Reports that more bytes of a [bulk](PeerMessage::is_bulk) message from `peer` have arrived,
-    /// whose first bytes came `duration_us` ago. Call it several times per election timeout while
-    /// such a message is incomplete, so that a slow link is not taken for a silent one.
-    pub fn on_receiving(&mut self, now: Time, peer: NodeId, duration_us: u64) {
+    /// Reports that more bytes of a [bulk](PeerMessage::is_bulk) message from `peer` have arrived.
+    /// Call it about once per heartbeat interval while such a message is incomplete, so that a slow
+    /// link is not taken for a silent one.
+    pub fn on_receiving(&mut self, now: Time, peer: NodeId) {
         self.shared.observe(now);
+        // Heartbeats may be waiting behind these bytes, in a router's queue.
+        self.peers.on_message(self.shared.now, peer);
+        self.placement.on_forward_bytes(self.shared.now, peer);
         if self.shared.node.leader_id() == Some(peer) {
             self.placement.on_received(self.shared.now);
-        } else if self.shared.node.knows(peer) {
-            self.requests.on_forward_wait(&self.shared, duration_us);
         }
     }
 

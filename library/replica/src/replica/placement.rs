@@ -11,7 +11,7 @@ use tenure_raft::{
     TransferError,
 };
 
-use self::progress::Congestion;
+use self::progress::{Congestion, MissingForward};
 use super::shared::Shared;
 use crate::job::Job;
 use crate::log::job::LogJob;
@@ -55,9 +55,13 @@ pub(super) struct Placement {
     received_at: Time,
     /// The latency of a write without queues in the network, as of the last round.
     unqueued_latency_us: u64,
-    /// The previous leader, if it has chosen this one by its estimates, until that is undone.
+    /// The previous leader, if it has chosen this one by its estimates.
     predecessor: Option<NodeId>,
     congestion: Option<Congestion>,
+    /// The followers whose oldest forwarded write has not reached this leader.
+    missing_forwards: BTreeMap<NodeId, MissingForward>,
+    /// The grace period of this member's timers as of the last round, which its probes carry.
+    timer_grace_us: u64,
 }
 
 impl Placement {
@@ -80,6 +84,8 @@ impl Placement {
             unqueued_latency_us: 0,
             predecessor: None,
             congestion: None,
+            missing_forwards: BTreeMap::new(),
+            timer_grace_us: 0,
         }
     }
 
@@ -98,13 +104,9 @@ impl Placement {
         }
     }
 
-    pub(super) fn report<M: StateMachine>(&self, shared: &Shared<M>) -> LatencyReport {
-        let log = shared.node.log();
-        let is_busy = log.persisted_index() < log.last_index()
-            || log.last_applied() < log.commit_index()
-            || shared.node.is_installing();
+    /// This member's measurements, without the idle time, which changes by itself.
+    pub(super) fn report(&self) -> LatencyReport {
         LatencyReport {
-            idle_us: (!is_busy).then(|| shared.now.since_us(self.received_at)),
             can_lead: self.can_lead && !self.is_shutting_down,
             ..self.monitor.typical()
         }
@@ -131,15 +133,20 @@ impl Placement {
         shared: &mut Shared<M>,
         is_active: bool,
         is_healthy: bool,
+        timer_grace_us: u64,
     ) {
+        self.timer_grace_us = timer_grace_us;
         if let Some(sleep_us) = self.monitor.begin_round(shared.now) {
             shared.push(Job::MeasureSchedulingDelay { sleep_us });
         }
         let status = shared.node.status();
         self.favors_early_commit =
             self.monitor.favors_early_commit(shared.node.configuration(), status.id);
-        self.unqueued_latency_us =
-            self.monitor.unqueued_latency_us(shared.node.configuration(), status.id);
+        self.unqueued_latency_us = self.monitor.unqueued_latency_us(
+            shared.node.configuration(),
+            status.id,
+            status.leader_id,
+        );
         let keeps_up = status.last_applied >= self.applicable;
         self.applicable = status.commit_index.min(status.persisted_index);
         let is_on = is_active && shared.options.leader_placement == LeaderPlacement::On;
@@ -159,25 +166,29 @@ impl Placement {
     fn probe<M: StateMachine>(&self, shared: &mut Shared<M>) {
         let id = ProbeId { incarnation: shared.identity.incarnation, sent_at: shared.now };
         let transfer = self.announced.map(|(notice, _)| notice);
-        shared.broadcast(&PeerMessage::Placement(PlacementMessage::Probe { id, transfer }));
+        let probe = PlacementMessage::Probe { id, transfer, timer_grace_us: self.timer_grace_us };
+        shared.broadcast(&PeerMessage::Placement(probe));
     }
 
+    /// Handles a probe or a reply. `oldest_forward` is what a reply to `from` must report.
     pub(super) fn on_message<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
         from: NodeId,
         message: PlacementMessage,
+        oldest_forward: Option<u64>,
     ) {
         match message {
             _ if shared.options.leader_placement == LeaderPlacement::Off => {}
-            PlacementMessage::Probe { id, transfer } => {
-                let reply = PlacementMessage::Reply { id, report: self.report(shared) };
+            PlacementMessage::Probe { id, transfer, .. } => {
+                let report = LatencyReport { idle_us: self.idle_us(shared), ..self.report() };
+                let reply = PlacementMessage::Reply { id, report, oldest_forward };
                 shared.send(from, PeerMessage::Placement(reply));
                 if let Some(notice) = transfer {
                     self.on_notice(shared, from, id, notice);
                 }
             }
-            PlacementMessage::Reply { id, report } => {
+            PlacementMessage::Reply { id, report, .. } => {
                 if id.incarnation == shared.identity.incarnation {
                     self.monitor.on_reply(shared.now, from, id.sent_at, report);
                 }
@@ -217,6 +228,13 @@ impl Placement {
     fn transfer_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
         let timeout_us = shared.options.raft.election_timeout_us;
         let Some(mut estimates) = self.estimates(&shared.node, timeout_us) else { return };
+        // The round trips of a congested leader include its own queue, which any successor would
+        // inherit. On links that are merely long, entries wait no longer than estimated.
+        if self.congestion.is_some()
+            && shared.node.commit_delay_us(shared.now) > estimates.typical_us * 3 / 2
+        {
+            return;
+        }
         estimates.candidates.retain(|it| !self.policy.has_failed(shared.now, it.id));
         if let Some(transfer) = self.policy.decide(shared.now, &estimates)
             && shared.node.transfer_leadership(shared.now, transfer.target).is_ok()
@@ -370,6 +388,7 @@ impl Placement {
                 self.previous_term = Some(last.term);
                 self.predecessor = None;
                 self.congestion = None;
+                self.missing_forwards.clear();
                 self.policy.on_elected();
                 self.adopt_notice(shared);
                 self.monitor.speed_up(shared.now);

@@ -9,6 +9,7 @@
 
 mod extension;
 mod forwarded;
+mod grace;
 mod timers;
 mod writes;
 
@@ -180,6 +181,11 @@ impl Requests {
         self.writes.on_leader_unreachable();
     }
 
+    /// The number of this member's oldest unfinished attempt, if it is for the leader of `term`.
+    pub(super) fn oldest_attempt_in(&self, term: Term) -> Option<u64> {
+        self.writes.oldest_attempt_in(term)
+    }
+
     /// Whether a client of this member waits for the given proposal.
     pub(super) fn awaits(&self, proposal: ProposalId) -> bool {
         self.writes.awaits(proposal)
@@ -222,6 +228,11 @@ impl Requests {
         probe: ForwardProbe,
     ) {
         self.forwarded.on_forward_probe(shared, from, probe);
+    }
+
+    /// Whether this member, as the leader of `term`, has not received an attempt of `from`.
+    pub(super) fn lacks_forward(&self, term: Term, from: NodeId, attempt: u64) -> bool {
+        self.forwarded.is_missing(term, from, attempt)
     }
 
     // ---- Reads ----------------------------------------------------------------------------------
@@ -287,9 +298,14 @@ impl Requests {
         self.timers.propose_leader_command(shared, slot, rules)
     }
 
-    /// Records that a peer's forwarded writes have been waiting behind one message for `wait_us`.
-    pub(super) fn on_forward_wait<M: StateMachine>(&mut self, shared: &Shared<M>, wait_us: u64) {
-        self.timers.on_wait(shared, wait_us);
+    /// Records that commands of other members have been waiting for `wait_us`, which delays timers.
+    pub(super) fn on_remote_wait<M: StateMachine>(&mut self, shared: &Shared<M>, wait_us: u64) {
+        self.timers.grace.record(shared.now, &shared.options.raft, wait_us);
+    }
+
+    /// The time by which this member fires timers late, in microseconds.
+    pub(super) fn timer_grace_us(&self) -> u64 {
+        self.timers.grace.length_us()
     }
 
     pub(super) fn take_timer_delay_us(&mut self) -> Option<u64> {

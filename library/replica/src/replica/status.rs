@@ -81,7 +81,7 @@ impl<M: StateMachine> Replica<M> {
             lags: self.shared.node.match_indexes().map(lag).collect(),
             has_early_commit: self.node().role() == tenure_raft::RoleKind::Leader
                 && self.node().has_early_commit(),
-            latencies: self.placement.report(&self.shared),
+            latencies: self.placement.report(),
             state_bytes: self.slot.size_bytes(),
             quota_bytes: self.shared.options.quota_bytes,
             recent_log_bytes: log.recent_bytes(),

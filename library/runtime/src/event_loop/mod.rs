@@ -510,9 +510,7 @@ impl<M: StateMachine> EventLoop<M> {
                 }
                 self.replica.on_unreachable(now, peer);
             }
-            Input::Receiving { peer, duration } => {
-                self.replica.on_receiving(now, peer, duration.as_micros() as u64);
-            }
+            Input::Receiving { peer } => self.replica.on_receiving(now, peer),
             Input::Rerouted { peer } => self.replica.on_rerouted(now, peer),
             Input::NotSent { message } => self.replica.on_not_sent(now, message),
             Input::LogDone(LogDone::Read { to, entries }) if to == self.replica.node().id() => {

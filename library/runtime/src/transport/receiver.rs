@@ -22,27 +22,6 @@ const MAX_UNKNOWN_PEER_FRAME_BYTES: usize = 2 << 20;
 /// The minimum time between two reports of a frame that is still arriving.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A frame of which only a part has arrived.
-struct PartialFrame {
-    began: Instant,
-    reported_at: Instant,
-}
-
-impl PartialFrame {
-    fn new() -> PartialFrame {
-        let now = Instant::now();
-        PartialFrame { began: now, reported_at: now }
-    }
-
-    /// Returns the time since the frame began, if a report is due.
-    fn take_report(&mut self) -> Option<Duration> {
-        (self.reported_at.elapsed() >= PROGRESS_INTERVAL).then(|| {
-            self.reported_at = Instant::now();
-            self.began.elapsed()
-        })
-    }
-}
-
 /// The state of the task that reads one connection.
 pub(super) struct Receiver {
     pub(super) decoder: FrameDecoder,
@@ -114,7 +93,8 @@ impl Receiver {
         let mut keepalive = Keepalive::new(connection, SENDER_INTERVAL);
         let mut inlet = transport.mesh(connection.lane).inlet(connection);
         let mut is_trusted = false;
-        let mut partial = None;
+        // The time at which the incomplete frame began to arrive, or was last reported.
+        let mut partial_at = None;
         decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);
         loop {
             // Check on every read: this member may have been behind, and may learn of the peer only
@@ -126,7 +106,7 @@ impl Receiver {
             let mut messages = Vec::new();
             let mut bytes = 0;
             while let Some(frame) = decoder.next_frame().map_err(invalid)? {
-                partial = None;
+                partial_at = None;
                 let frame_bytes = size_of::<u32>() + frame.len();
                 match decode_frame(frame).map_err(invalid)? {
                     Frame::Message(message) => {
@@ -161,10 +141,11 @@ impl Receiver {
             }
             if connection.lane == Lane::Bulk
                 && !decoder.buffer().is_empty()
-                && let Some(duration) = partial.get_or_insert_with(PartialFrame::new).take_report()
+                && partial_at.get_or_insert_with(Instant::now).elapsed() >= PROGRESS_INTERVAL
             {
+                partial_at = Some(Instant::now());
                 // If the queue is full, the next report takes the place of this one.
-                let _ = transport.inputs.try_send(Input::Receiving { peer, duration });
+                let _ = transport.inputs.try_send(Input::Receiving { peer });
             }
             decoder.buffer().reserve(READ_BYTES);
             let set_silent = |is_silent| {

@@ -1,8 +1,9 @@
-//! Judges a leader by what its followers receive while entries are pending (ADR 62).
+//! Judges a leader by what its followers receive while entries are pending.
 //!
 //! Heartbeats and probes are small, and pass where entries do not. Commits are no measure either,
 //! because one large entry can take many seconds. So each follower reports for how long it has been
-//! idle, with no bytes arriving and nothing to store or apply.
+//! idle, with no bytes arriving and nothing to store or apply. It also names its oldest forwarded
+//! write, because entries that never reach the leader are never pending there.
 
 use tenure_raft::quorum::quorum_value;
 use tenure_raft::{Index, Node, NodeId, Quorum, Time};
@@ -17,7 +18,7 @@ use crate::replica::shared::Shared;
 
 /// The time without progress after which a leader steps down. A relay is found sooner.
 const STALL_TIMEOUTS: u64 = 4;
-/// The same if every possible successor has recently failed too.
+/// The same if the best successor has recently failed too.
 const REPEATED_STALL_TIMEOUTS: u64 = 20;
 /// The time for which a leader that has stepped down leaves the election to the others.
 const CANDIDACY_DELAY_TIMEOUTS: u64 = 4;
@@ -37,7 +38,47 @@ pub(super) struct Congestion {
     last_round: Time,
 }
 
+/// A period in which the leader lacks the oldest write that a follower has forwarded.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MissingForward {
+    since: Time,
+    /// The time at which any bytes of that follower's writes last arrived.
+    received_at: Time,
+}
+
 impl Placement {
+    /// The time for which this member has waited for entries; `None` while it is busy with some.
+    pub(super) fn idle_us<M: StateMachine>(&self, shared: &Shared<M>) -> Option<u64> {
+        let node = &shared.node;
+        let log = node.log();
+        let is_applying = log.last_applied() < log.commit_index() && !node.is_apply_paused();
+        let is_busy =
+            is_applying || log.persisted_index() < log.last_index() || node.is_installing();
+        (!is_busy).then(|| shared.now.since_us(self.received_at))
+    }
+
+    /// Records whether this leader lacks the oldest write that `follower` has forwarded, and
+    /// returns for how long it has, in microseconds.
+    pub(in crate::replica) fn on_forward_report(
+        &mut self,
+        now: Time,
+        follower: NodeId,
+        is_missing: bool,
+    ) -> u64 {
+        if !is_missing {
+            self.missing_forwards.remove(&follower);
+            return 0;
+        }
+        self.monitor.speed_up(now);
+        let fresh = MissingForward { since: now, received_at: now };
+        now.since_us(self.missing_forwards.entry(follower).or_insert(fresh).since)
+    }
+
+    /// Records that bytes of the forwarded writes of `follower` have arrived.
+    pub(in crate::replica) fn on_forward_bytes(&mut self, now: Time, follower: NodeId) {
+        self.missing_forwards.entry(follower).and_modify(|it| it.received_at = now);
+    }
+
     /// As the leader, gives way if replication is stalled or congested. Returns false if it has, or
     /// is about to: its latencies then show only its own queue.
     pub(super) fn check_progress<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> bool {
@@ -52,8 +93,11 @@ impl Placement {
             shared.node.step_down_for(shared.now, successor, CANDIDACY_DELAY_TIMEOUTS * timeout_us);
             return false;
         }
+        let next = shared.node.log().commit_index().next();
+        let waits =
+            |id, idle_us: Option<u64>| idle_us.is_some() && match_index(&shared.node, id) < next;
         let is_congested = delay_us > self.unqueued_latency_us + timeout_us / 2
-            && self.waits_for_links(&shared.node, |_, _| true);
+            && !self.has_quorum_without(&shared.node, waits);
         let Some(congestion) = self.track_congestion(shared, is_congested) else { return true };
         let Some(target) = self.predecessor.filter(|&id| self.can_take_back(shared, id)) else {
             return true;
@@ -69,34 +113,51 @@ impl Placement {
         false
     }
 
-    /// Whether the next commit needs a follower that lacks the entry although it is idle.
-    /// `counts` is given such a follower and its idle time, and may disregard it.
-    fn waits_for_links(&self, node: &Node, counts: impl Fn(NodeId, u64) -> bool) -> bool {
-        let is_supplied = |id| {
-            let Some(report) = self.monitor.report_of(id) else { return id == node.id() };
-            match_index(node, id) > node.log().commit_index()
-                || report.idle_us.is_none_or(|idle_us| !counts(id, idle_us))
+    /// Whether this leader and the followers that respond are a quorum, without those for which
+    /// `is_left_out` is true. It is given a follower and its idle time.
+    fn has_quorum_without(
+        &self,
+        node: &Node,
+        is_left_out: impl Fn(NodeId, Option<u64>) -> bool,
+    ) -> bool {
+        let counts = |id| {
+            id == node.id()
+                || self.monitor.report_of(id).is_some_and(|it| !is_left_out(id, it.idle_us))
         };
-        !quorum_value(node.configuration(), Quorum::Commit, is_supplied)
+        quorum_value(node.configuration(), Quorum::Commit, counts)
     }
 
-    /// Returns the member that should take over, if no quorum has received anything for too long.
+    /// Returns the member that should take over, if every quorum has a stalled link.
     fn successor_if_stalled<M: StateMachine>(&self, shared: &Shared<M>) -> Option<NodeId> {
         let Shared { node, now, .. } = shared;
-        let mut successors = shared.other_voters();
-        // This leader will refuse its vote to all of them, because its log is longer.
-        successors.retain(|&id| self.reaches_quorum(node, id, Some(node.id())));
         let is_untried = |id| !self.policy.has_failed(*now, id);
-        let has_untried = successors.iter().copied().any(is_untried);
-        let timeouts = if has_untried { STALL_TIMEOUTS } else { REPEATED_STALL_TIMEOUTS };
-        let limit_us = timeouts * shared.options.raft.election_timeout_us;
-        // An older report may be from before the entry could have arrived.
-        let is_recent =
-            |id| self.monitor.probed_at(id).is_some_and(|at| now.since_us(at) < limit_us / 2);
-        let is_stalled = node.commit_delay_us(*now) >= limit_us
-            && self.waits_for_links(node, |id, idle_us| idle_us >= limit_us && is_recent(id));
-        let best = successors.into_iter().max_by_key(|&id| (match_index(node, id), is_untried(id)));
-        best.filter(|_| is_stalled)
+        let mut successors = shared.other_voters();
+        // This leader will refuse its vote to all of them if its log is longer.
+        successors.retain(|&id| self.reaches_quorum(node, id, Some(node.id())));
+        let best =
+            successors.into_iter().max_by_key(|&id| (match_index(node, id), is_untried(id)))?;
+        let timeouts = if is_untried(best) { STALL_TIMEOUTS } else { REPEATED_STALL_TIMEOUTS };
+        let timeout_us = shared.options.raft.election_timeout_us;
+        let limit_us = timeouts * timeout_us;
+        let commit_index = node.log().commit_index();
+        let is_overdue = node.commit_delay_us(*now) >= limit_us;
+        let due_index = if is_overdue { commit_index.next() } else { commit_index };
+        let gets_no_entries = |id, idle_us| {
+            match_index(node, id) < due_index
+                && idle_us >= Some(limit_us)
+                // An older report may be from before the entry could have arrived.
+                && self.monitor.probed_at(id).is_some_and(|at| now.since_us(at) < limit_us / 2)
+        };
+        // A few small writes pass a black hole on each new connection.
+        let is_blocked = |it: &MissingForward| {
+            now.since_us(it.since) >= limit_us && now.since_us(it.received_at) >= timeout_us
+        };
+        let is_stalled = |id, idle_us| {
+            gets_no_entries(id, idle_us) || self.missing_forwards.get(&id).is_some_and(is_blocked)
+        };
+        // Reports may be missing only because this member has just started.
+        let has_symptom = is_overdue || self.missing_forwards.values().any(is_blocked);
+        (has_symptom && !self.has_quorum_without(node, is_stalled)).then_some(best)
     }
 
     /// Whether `member` reaches enough voters other than `excluded` to be elected and to commit.
@@ -143,7 +204,7 @@ impl Placement {
         reason: TransferReason,
     ) {
         self.previous_term = None;
-        self.predecessor = None;
+        self.congestion = None;
         shared.push(Job::AutomaticTransfer(AutomaticTransfer::without_estimates(target, reason)));
         self.announce(shared, target, Some(reason));
     }

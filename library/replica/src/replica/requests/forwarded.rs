@@ -27,6 +27,10 @@ impl ForwardedWrites {
         self.dedup.check_invariants();
     }
 
+    pub(super) fn is_missing(&self, term: Term, from: NodeId, attempt: u64) -> bool {
+        self.dedup.is_missing(term, from, attempt)
+    }
+
     /// Handles writes that a peer has forwarded to this member as the leader of a term.
     pub(super) fn on_forward<M: StateMachine>(
         &mut self,

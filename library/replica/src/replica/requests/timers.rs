@@ -7,10 +7,11 @@
 //! applied.
 //!
 //! A renewal may wait behind other entries, on its way to the leader or to a quorum. So timers fire
-//! late by the longest recent wait of that kind, the *grace period* (ADR 62).
+//! late by the longest recent wait of that kind, the *grace period*.
 
 use tenure_raft::{ClusterTime, EntryId, Node, RoleKind, Term, Time};
 
+use super::grace::GracePeriod;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::proposal::command::{self, Conditions};
@@ -24,12 +25,10 @@ use crate::state::Slot;
 const CLOCK_INTERVAL_US: u64 = 1_000_000;
 /// The delay before a failed proposal is retried, in microseconds.
 const RETRY_US: u64 = 10_000;
-/// The longest grace period, in minimum election timeouts: 30 s by default.
-const MAX_GRACE_TIMEOUTS: u64 = 40;
 
 /// The leader's state for proposing commands that no client sent: those for the state machine's
 /// timer, and its `leader_command`.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(super) struct Timers {
     /// The last entry that was proposed for an expired timer. The timer does not fire again in this
     /// term until the entry is applied.
@@ -41,10 +40,7 @@ pub(super) struct Timers {
     delay_us: Option<u64>,
     /// The last term in which this member proposed the state machine's `leader_command`.
     leader_command_in: Term,
-    /// The time by which timers fire late, in microseconds.
-    grace_us: u64,
-    /// The time at which `grace_us` no longer applies.
-    grace_until: Time,
+    pub(super) grace: GracePeriod,
 }
 
 /// The kind of entry that the leader must propose next for timers.
@@ -64,13 +60,9 @@ impl Timers {
         slot: &Slot<M>,
         rules: ProposalRules,
     ) -> bool {
-        self.on_wait(shared, shared.node.commit_delay_us(shared.now));
-        // The previous leader has appended an entry every second. If these have not arrived, nor
-        // have the renewals among them.
-        let gap_us = shared.node.inherited_gap_us();
-        if gap_us > CLOCK_INTERVAL_US * 3 / 2 && slot.machine().and_then(M::next_timer).is_some() {
-            self.on_wait(shared, gap_us);
-        }
+        let node = &shared.node;
+        let wait_us = node.commit_delay_us(shared.now).max(node.transfer_duration_us(shared.now));
+        self.grace.record(shared.now, &shared.options.raft, wait_us);
         if self.not_before > shared.now {
             return false;
         }
@@ -78,7 +70,7 @@ impl Timers {
         let is_proposed = match self.timer_due(&shared.node, slot) {
             Some((at_us, Due::Timer)) if at_us <= now.0 => {
                 self.delay_us = Some(now.0 - at_us);
-                let due = ClusterTime(now.0 - self.grace_us);
+                let due = ClusterTime(now.0 - self.grace.length_us());
                 let command = slot.machine().and_then(|machine| machine.on_timer(due));
                 let proposed = command
                     .and_then(|command| propose_own(shared, slot.cluster(), rules, &command));
@@ -93,26 +85,6 @@ impl Timers {
             self.not_before = shared.now.after(RETRY_US);
         }
         is_proposed
-    }
-
-    /// Records that commands have been waiting behind others for `wait_us`.
-    pub(super) fn on_wait<M: StateMachine>(&mut self, shared: &Shared<M>, wait_us: u64) {
-        if self.grace_until <= shared.now {
-            self.grace_us = 0;
-        }
-        let raft = &shared.options.raft;
-        if wait_us < raft.election_timeout_us / 2 || shared.node.role() != RoleKind::Leader {
-            return;
-        }
-        // Without the rounding, a deadline could recede by a microsecond at a time.
-        let wait_us = wait_us
-            .min(MAX_GRACE_TIMEOUTS * raft.election_timeout_us)
-            .next_multiple_of(raft.heartbeat_interval_us);
-        if wait_us >= self.grace_us {
-            self.grace_us = wait_us;
-            // A client sends its next renewal only some time after the response to the last.
-            self.grace_until = shared.now.after(2 * wait_us);
-        }
     }
 
     pub(super) fn take_delay_us(&mut self) -> Option<u64> {
@@ -136,7 +108,7 @@ impl Timers {
         if node.role() != RoleKind::Leader {
             return None;
         }
-        let timer_us = slot.machine()?.next_timer()?.0.saturating_add(self.grace_us);
+        let timer_us = slot.machine()?.next_timer()?.0.saturating_add(self.grace.length_us());
         let clock_us = node.log().last_time().0 + CLOCK_INTERVAL_US;
         let EntryId { term, index } = self.proposed;
         let is_pending = term == node.current_term() && index > node.log().last_applied();

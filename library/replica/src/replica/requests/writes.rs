@@ -320,6 +320,10 @@ impl Writes {
         }
     }
 
+    pub(super) fn oldest_attempt_in(&self, term: Term) -> Option<u64> {
+        self.pending.oldest_attempt_in(term)
+    }
+
     pub(super) fn on_leader_unreachable(&mut self) {
         self.pending.on_unreachable();
     }
