@@ -244,7 +244,10 @@ impl Coverage {
                 }
                 Mark::Elected
             }
-            Event::SteppedDown { reason: StepDownReason::LostQuorum | StepDownReason::ReplicationStalled, .. } => Mark::LostQuorum,
+            Event::SteppedDown {
+                reason: StepDownReason::LostQuorum | StepDownReason::ReplicationStalled,
+                ..
+            } => Mark::LostQuorum,
             Event::SteppedDown { reason: StepDownReason::DiskStalled, .. } => Mark::DiskStalled,
             Event::SteppedDown { reason: StepDownReason::Removed, .. } => Mark::LeaderRemoved,
             Event::Truncated { .. } => Mark::Truncated,

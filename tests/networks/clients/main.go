@@ -1,0 +1,123 @@
+// Clients sends five puts and five linearizable reads a second to the given endpoints in turn, with
+// etcd's Go client, and holds leases of 5 s at each. It prints the results as shell variables.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log"
+	"strings"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.uber.org/zap"
+)
+
+const (
+	ttlSeconds = 5
+	interval   = 200 * time.Millisecond
+	timeout    = 3 * time.Second
+)
+
+// The outcomes of one kind of request.
+type tally struct {
+	sync.Mutex
+	sent, succeeded int
+	longest         time.Duration
+	// The send times of the first and the last request that failed.
+	firstFailure, lastFailure time.Time
+}
+
+func (t *tally) run(request func(context.Context) error) {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	err := request(ctx)
+	t.Lock()
+	defer t.Unlock()
+	t.sent++
+	t.longest = max(t.longest, time.Since(began))
+	if err == nil {
+		t.succeeded++
+		return
+	}
+	if t.firstFailure.IsZero() || began.Before(t.firstFailure) {
+		t.firstFailure = began
+	}
+	if began.After(t.lastFailure) {
+		t.lastFailure = began
+	}
+}
+
+func (t *tally) print(name string) {
+	fmt.Printf("%[1]s_percent=%[2]d %[1]s_longest_ms=%[3]d %[1]s_outage_ms=%[4]d ", name, 100*t.succeeded/t.sent,
+		t.longest.Milliseconds(), t.lastFailure.Sub(t.firstFailure).Milliseconds())
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return value
+}
+
+// holdKey puts a key with a lease, and goes on renewing that however late the responses are.
+func holdKey(client *clientv3.Client, key string) {
+	lease := must(client.Grant(context.Background(), ttlSeconds)).ID
+	must(client.Put(context.Background(), key, "", clientv3.WithLease(lease)))
+	go func() {
+		for range time.Tick(interval) {
+			client.KeepAliveOnce(context.Background(), lease)
+		}
+	}()
+}
+
+func main() {
+	duration := flag.Duration("for", 30*time.Second, "the duration of the load")
+	valueBytes := flag.Int("bytes", 16000, "the size of each value")
+	largeBytes := flag.Int("large", 0, "the size of one more value, which is put at the first endpoint")
+	flag.Parse()
+	background := context.Background()
+
+	var clients []*clientv3.Client
+	var sessions []*concurrency.Session
+	for _, endpoint := range flag.Args() {
+		client := must(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()}))
+		clients = append(clients, client)
+		sessions = append(sessions, must(concurrency.NewSession(client, concurrency.WithTTL(ttlSeconds))))
+		holdKey(client, "leased/"+endpoint)
+	}
+	go clients[0].Put(background, "large", strings.Repeat("x", *largeBytes))
+
+	var puts, reads tally
+	var requests sync.WaitGroup
+	for number := range int(*duration / interval) {
+		client := clients[number%len(clients)]
+		put := func(ctx context.Context) error {
+			_, err := client.Put(ctx, "value", strings.Repeat("x", *valueBytes))
+			return err
+		}
+		read := func(ctx context.Context) error {
+			_, err := client.Get(ctx, "other")
+			return err
+		}
+		requests.Go(func() { puts.run(put) })
+		requests.Go(func() { reads.run(read) })
+		time.Sleep(interval)
+	}
+	requests.Wait()
+
+	lostSessions := 0
+	for _, session := range sessions {
+		if session.Ctx().Err() != nil {
+			lostSessions++
+		}
+	}
+	kept := must(clients[0].Get(background, "leased/", clientv3.WithPrefix(), clientv3.WithSerializable())).Count
+	puts.print("puts")
+	reads.print("reads")
+	fmt.Printf("lost_sessions=%d lost_keys=%d\n", lostSessions, len(clients)-int(kept))
+}
