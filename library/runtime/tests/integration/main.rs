@@ -2,6 +2,7 @@
 //! separate processes.
 
 mod backups;
+mod bad_links;
 mod cluster;
 mod examples;
 mod faulty_machines;

@@ -1,0 +1,119 @@
+//! The conditions under which a leader on bad links gives way, and those under which it must not,
+//! on simulated machines. Member 1 leads at first.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tenure_runtime::simulation::LinkLimits;
+use tenure_runtime::testing::Cluster;
+use tenure_runtime::{Context, Member, StateMachine};
+use tokio::time::sleep;
+
+use crate::cluster::{leader, propose};
+
+const BLACK_HOLE: LinkLimits = LinkLimits { bytes_per_s: None, max_packet_bytes: Some(1400) };
+const THIN: LinkLimits =
+    LinkLimits { bytes_per_s: NonZeroU64::new(50_000), max_packet_bytes: None };
+
+/// A state machine that counts the bytes of its commands.
+#[derive(Default, Serialize, Deserialize)]
+struct Sink(usize);
+
+impl StateMachine for Sink {
+    type Command = String;
+    type Output = ();
+
+    fn apply(&mut self, _: &mut Context, text: &String) {
+        self.0 += text.len();
+    }
+
+    tenure_runtime::serde_snapshots!();
+}
+
+/// Starts three members, of which member 1 has become the leader by an automatic transfer.
+async fn start() -> (Cluster, Vec<Member<Sink>>) {
+    let cluster = Cluster::new(1, 3);
+    let mut members = Vec::new();
+    for number in 0..3 {
+        members.push(Member::start(cluster.options(number), Sink::default()).await.unwrap());
+    }
+    propose(&members[0], String::new()).await;
+    for (priority, member) in (1..=2).zip(&members) {
+        member.set_election_priority(member.id(), priority).await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+    }
+    assert_eq!(leader(&members).await, 1);
+    (cluster, members)
+}
+
+fn limit_uplinks(cluster: &Cluster, from: u8, limits: LinkLimits) {
+    for to in 0..3 {
+        cluster.simulation().set_link_limits(&cluster.machine(from), &cluster.machine(to), limits);
+    }
+}
+
+/// Proposes `count` commands, one every `interval_ms`, and returns by how much the term has risen.
+async fn terms_during(member: &Member<Sink>, count: u32, bytes: usize, interval_ms: u64) -> u64 {
+    let term = || member.leadership().borrow().raft_term;
+    let before = term();
+    for _ in 0..count {
+        let member = member.clone();
+        tokio::spawn(async move { member.propose("x".repeat(bytes)).await });
+        sleep(Duration::from_millis(interval_ms)).await;
+    }
+    term() - before
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_behind_a_black_hole_is_replaced_and_its_priority_ignored() {
+    let (cluster, members) = start().await;
+    // If both connections broke at the same moment, the followers would elect a leader anyway.
+    for to in [0, 2] {
+        cluster.simulation().set_link_limits(&cluster.machine(1), &cluster.machine(to), BLACK_HOLE);
+        terms_during(&members[2], 1, 3000, 1500).await;
+    }
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(members[2].read(|sink| sink.0).await, Ok(6000));
+    cluster.simulation().clear_link_limits();
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!(leader(&members).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_to_thin_uplinks_is_undone_and_not_repeated() {
+    let (cluster, members) = start().await;
+    limit_uplinks(&cluster, 1, THIN);
+    assert_eq!(terms_during(&members[0], 50, 16_000, 200).await, 1);
+    assert_eq!(terms_during(&members[0], 1, 1, 20_000).await, 0);
+    assert_eq!(leader(&members).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_entry_that_takes_twelve_seconds_moves_no_leadership() {
+    let (cluster, members) = start().await;
+    limit_uplinks(&cluster, 1, THIN);
+    // Each connection adopts the smaller packets of a slow link with its next keepalive.
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(terms_during(&members[1], 1, 600_000, 20_000).await, 0);
+    assert_eq!(members[0].read(|sink| sink.0).await, Ok(600_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_is_not_blamed_for_the_disks_of_its_followers() {
+    let (cluster, members) = start().await;
+    for follower in [0, 2] {
+        cluster.machine(follower).set_disk_stalled(true);
+    }
+    terms_during(&members[1], 10, 1, 1000).await;
+    assert!(members[1].leadership().borrow().is_leader);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_leader_stays_if_nobody_else_can_be_elected() {
+    let (cluster, members) = start().await;
+    members[2].stop(None).await.unwrap();
+    limit_uplinks(&cluster, 1, BLACK_HOLE);
+    assert_eq!(terms_during(&members[1], 1, 3000, 20_000).await, 0);
+    assert!(members[1].leadership().borrow().is_leader);
+}
