@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::plan::{Bootstrap, Disaster, Fault, Feature, Mistake, Operation, Plan, Step};
+use crate::plan::{BadLinks, Bootstrap, Disaster, Fault, Feature, Mistake, Operation, Plan, Step};
 
 /// A feature, fault or other choice that a seed can draw. A run records the event when it takes
 /// effect, not when it is planned.
@@ -16,6 +16,7 @@ pub(crate) enum Event {
     Mistake(Mistake),
     Disaster(Disaster),
     Declared(Operation),
+    BadLinks(BadLinks),
     Fault(Fault),
 }
 
@@ -28,6 +29,7 @@ impl Event {
             Event::Mistake(mistake) => plan.steps.contains(&Step::Mistake(mistake)),
             Event::Disaster(disaster) => plan.steps.contains(&Step::Disaster(disaster)),
             Event::Declared(operation) => plan.steps.contains(&Step::Declared(operation)),
+            Event::BadLinks(kind) => plan.steps.contains(&Step::BadLinks(kind)),
             Event::Fault(fault) => plan.faults.contains(&fault),
         }
     }
@@ -72,6 +74,7 @@ impl Coverage {
         all.extend(Mistake::ALL.iter().copied().map(Event::Mistake));
         all.extend(Disaster::ALL.iter().copied().map(Event::Disaster));
         all.extend(Operation::ALL.iter().copied().map(Event::Declared));
+        all.extend(BadLinks::ALL.iter().copied().map(Event::BadLinks));
         all.extend(Fault::ALL.iter().copied().map(Event::Fault));
         let Coverage(all) = Coverage::from_run(&all);
         all.difference(&self.0).map(|&pair| MissingPair { pair, reason: reason(pair) }).collect()
@@ -86,6 +89,7 @@ fn reason(pair: (Event, Event)) -> Option<&'static str> {
         Event::Mistake(mistake) => mistake.fits(1),
         Event::Disaster(disaster) => disaster.fits(1),
         Event::Declared(operation) => operation.fits(1),
+        Event::BadLinks(_) => false,
         Event::Fault(fault) => fault.fits(1),
     };
     if pair.0 == Event::SingleMember && !fits_single_member {

@@ -6,8 +6,8 @@
 //! checks the responses that it gets. See docs/internals/server-simulation.md.
 //!
 //! The modules, from the bottom up, are `plan` (the choices of a seed), `server` (a supervised
-//! process), `cluster`, `faults`, `clients`, `backup`, `operator`, and `script` (the sequence of a
-//! run).
+//! process), `cluster`, `faults`, `clients`, `backup`, `bad_links`, `operator`, and `script` (the
+//! sequence of a run).
 #![forbid(unsafe_code)]
 #![expect(
     clippy::same_functions_in_if_condition,
@@ -16,6 +16,7 @@
 #![warn(missing_docs)]
 
 mod backup;
+mod bad_links;
 mod bucket;
 mod clients;
 mod cluster;

@@ -44,12 +44,13 @@ pub struct Plan {
     pub(crate) catch_up_entries: u64,
 }
 
-/// An action of the operator.
+/// An action of the operator, or a period with bad links.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Mistake(Mistake),
     Disaster(Disaster),
     Declared(Operation),
+    BadLinks(BadLinks),
     /// Installs the new release, and restarts some members. The other members upgrade at their next
     /// start.
     Upgrade,
@@ -228,6 +229,24 @@ kinds! {
 }
 
 kinds! {
+    /// A lasting limit of the links, with a load under which a quorum must go on serving.
+    BadLinks {
+        /// The leader's links drop large packets, one after the other or all at once.
+        BlackHole,
+        /// Puts fill two thirds of each link, and one of the leader's links is cut.
+        CutWhileBusy,
+        /// A follower whose uplinks cannot carry the puts gets a priority.
+        ThinFavourite,
+        /// The leader is far from its followers, whose uplinks cannot carry the puts.
+        ThinNeighbours,
+        /// A single put occupies each link for longer than the TTL of a lease.
+        LargePut,
+        /// Puts arrive twice as fast as the links carry them.
+        Overload,
+    }
+}
+
+kinds! {
     /// A fault that lasts for a few seconds.
     Fault {
         Crash,
@@ -243,6 +262,10 @@ kinds! {
         FailDisk,
         JumpClock,
         MoveLeader,
+        /// The links from a member get a low bandwidth.
+        Throttle,
+        /// The links from a member drop large packets.
+        DropLargePackets,
     }
 }
 
@@ -354,7 +377,14 @@ impl Operation {
 
 impl Fault {
     pub(crate) fn fits(self, members: usize) -> bool {
-        members > 1 || ![Self::Isolate, Self::CutLink, Self::MoveLeader].contains(&self)
+        let needs_peers = [
+            Self::Isolate,
+            Self::CutLink,
+            Self::MoveLeader,
+            Self::Throttle,
+            Self::DropLargePackets,
+        ];
+        members > 1 || !needs_peers.contains(&self)
     }
 }
 
@@ -365,7 +395,7 @@ impl Plan {
         let members = random.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
         let is_declared = random.percent(35);
         let features = draw_features(members, &mut random);
-        let steps = draw_steps(members, is_declared, &features, &mut random);
+        let mut steps = draw_steps(members, is_declared, &features, &mut random);
         let mut bootstrap = random.pick(Bootstrap::ALL);
         if !bootstrap.fits(members) || random.percent(70) {
             bootstrap = Bootstrap::Together;
@@ -374,6 +404,10 @@ impl Plan {
         faults.retain(|fault| fault.fits(members) && random.percent(45));
         let certain = random.pick(&[Fault::Crash, Fault::Isolate, Fault::Delay]);
         faults.push(if certain.fits(members) { certain } else { Fault::Crash });
+        while members > 1 && random.percent(15) {
+            let position = random.between(0, steps.len() as u64) as usize;
+            steps.insert(position, Step::BadLinks(random.pick(BadLinks::ALL)));
+        }
 
         let paces_ms = if steps.is_empty() { [50, 150, 300] } else { [200, 400, 800] };
         // Values are moved to files only by checkpoints, so damaging them requires frequent

@@ -13,6 +13,7 @@ use tenure_workload::{Client, Load, Recorder, compare, read_everything, verdict_
 use tokio::task::{JoinHandle, spawn_local};
 
 use crate::backup::Backup;
+use crate::bad_links;
 use crate::clients::{self, Clients};
 use crate::cluster::{Cluster, LIVENESS_BOUND, TOKEN_REUSE};
 use crate::coverage::Event;
@@ -37,13 +38,19 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
             Step::Declared(operation) if operation.is_recovery() => {
                 epoch.finish(&cluster).await;
                 during_disaster(&cluster, declared.perform(operation)).await;
-                epoch = Epoch::after_disaster(&cluster).await;
+                epoch = Epoch::restart(&cluster).await;
             }
             Step::Declared(operation) => Box::pin(declared.perform(operation)).await,
+            Step::BadLinks(kind) => {
+                // The workload would take an unknown share of the bandwidth.
+                epoch.finish(&cluster).await;
+                Box::pin(bad_links::check(&cluster, kind)).await;
+                epoch = Epoch::restart(&cluster).await;
+            }
             Step::Disaster(disaster) => {
                 epoch.finish(&cluster).await;
                 during_disaster(&cluster, recovery.recover_from(disaster)).await;
-                epoch = Epoch::after_disaster(&cluster).await;
+                epoch = Epoch::restart(&cluster).await;
             }
         }
         declared.end_step().await;
@@ -121,7 +128,7 @@ async fn bootstrap(
     if plan.bootstrap == Bootstrap::WithSecondCluster {
         during_disaster(cluster, recovery.bootstrap_two_clusters()).await;
         declared.convert().await;
-        return Epoch::after_disaster(cluster).await;
+        return Epoch::restart(cluster).await;
     }
     let epoch = Epoch::start(cluster, 1);
     if plan.is_declared && plan.bootstrap == Bootstrap::Together {
@@ -182,10 +189,9 @@ impl Epoch {
         Epoch { recorder, load, clients: clients::start(cluster, revision) }
     }
 
-    /// Starts new clients, with a new operation history for the linearizability check, after the
-    /// cluster was lost and recovered. First deletes the keys of earlier workloads, which all begin
-    /// with a digit.
-    async fn after_disaster(cluster: &Rc<Cluster>) -> Epoch {
+    /// Starts new clients, with a new operation history for the linearizability check. First
+    /// deletes the keys of earlier workloads, which all begin with a digit.
+    async fn restart(cluster: &Rc<Cluster>) -> Epoch {
         let delete = async |client: Client| {
             let request =
                 DeleteRangeRequest { key: "0".into(), range_end: ":".into(), prev_kv: false };

@@ -79,6 +79,8 @@ pub(crate) struct Server {
     pub(crate) member_name: RefCell<Option<String>>,
     /// Whether the next process starts with `--keep-leases`.
     pub(crate) keep_leases: Cell<bool>,
+    /// Whether the next process starts without early commit, relays and leader placement.
+    pub(crate) is_plain: Cell<bool>,
     /// Whether the server's next start imitates the next release, in a run that tests an upgrade.
     pub(crate) is_upgraded: Cell<bool>,
     /// The continuous backup's configuration for the server's next start, as `--backup-url` would
@@ -126,6 +128,7 @@ impl Server {
             is_read_replica: false.into(),
             member_name: None.into(),
             keep_leases: false.into(),
+            is_plain: false.into(),
             is_upgraded: false.into(),
             backup: None.into(),
             is_healthy: true.into(),
@@ -416,7 +419,11 @@ impl Server {
                 .then(|| ROOT.parse().expect("a password")),
             watch_progress_notify_interval: Duration::from_secs(1),
             imitates_next_release: self.is_upgraded.get(),
-            early_commit: if self.plan.has(Feature::EarlyCommit) {
+            peer_relay: !self.is_plain.get(),
+            leader_placement: !self.is_plain.get(),
+            early_commit: if self.is_plain.get() {
+                EarlyCommit::Off
+            } else if self.plan.has(Feature::EarlyCommit) {
                 EarlyCommit::Always
             } else {
                 EarlyCommit::Auto

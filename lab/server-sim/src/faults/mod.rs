@@ -5,10 +5,11 @@ pub(crate) mod lasting;
 mod partial;
 pub(crate) mod placement;
 
+use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tenure_runtime::simulation::Crash;
+use tenure_runtime::simulation::{Crash, LinkLimits};
 use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
@@ -20,6 +21,21 @@ use crate::server::{Server, Signal};
 
 /// The longest time for which a fault keeps a server down.
 const MAX_DOWNTIME_MS: u64 = 4000;
+/// The limits of a link with an MTU black hole.
+pub(crate) const BLACK_HOLE: LinkLimits =
+    LinkLimits { bytes_per_s: None, max_packet_bytes: Some(1400) };
+
+/// Returns the limits of a link with the given bandwidth.
+pub(crate) fn bandwidth(bytes_per_s: u64) -> LinkLimits {
+    LinkLimits { bytes_per_s: NonZeroU64::new(bytes_per_s), max_packet_bytes: None }
+}
+
+/// Limits the links from `server` to the other servers.
+pub(crate) fn limit_uplinks(cluster: &Cluster, server: &Server, limits: LinkLimits) {
+    for other in cluster.servers.iter().filter(|other| other.index != server.index) {
+        cluster.simulation.set_link_limits(&server.machine, &other.machine, limits);
+    }
+}
 
 /// Injects random faults from the plan for `duration`, and then heals all of them.
 pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
@@ -145,6 +161,10 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
             }
         }
         Fault::JumpClock => machine.set_clock_ahead(cluster.time_up_to(1000)),
+        Fault::Throttle => {
+            limit_uplinks(cluster, &server, bandwidth(random.pick(&[10_000, 100_000])));
+        }
+        Fault::DropLargePackets => limit_uplinks(cluster, &server, BLACK_HOLE),
         Fault::MoveLeader => transfer(cluster, &server, &others[0]).await,
     }
 }
@@ -171,6 +191,7 @@ fn heal(cluster: &Cluster) {
     tracing::info!("fault: all end");
     cluster.control_plane.is_flaky.set(false);
     cluster.simulation.heal();
+    cluster.simulation.clear_link_limits();
     for server in &cluster.servers {
         server.machine.set_max_delay(Duration::ZERO);
         server.machine.set_disk_stalled(false);

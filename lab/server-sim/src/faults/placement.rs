@@ -34,7 +34,7 @@ pub(super) async fn disturb(cluster: &Cluster) {
     cluster.pause(5000).await;
 }
 
-pub(super) fn end_slowdowns(cluster: &Cluster) {
+pub(crate) fn end_slowdowns(cluster: &Cluster) {
     for server in &cluster.servers {
         server.machine.set_link_delay(Duration::ZERO);
         server.machine.set_disk_delay(Duration::ZERO);
@@ -91,7 +91,7 @@ fn slow_down(cluster: &Cluster, server: &Server) {
 }
 
 /// Sets the priority of the member that `client` is connected to, and returns the member's id.
-async fn set_own_priority(client: &Client, priority: u32) -> Option<u64> {
+pub(crate) async fn set_own_priority(client: &Client, priority: u32) -> Option<u64> {
     let id = client.status().await.ok()?.header?.member_id;
     tracing::info!("operator: sets the priority of {id:x} to {priority}");
     let mut request = Request::new(MemberUpdateRequest { id, peer_urls: Vec::new() });

@@ -1,0 +1,214 @@
+//! Checks that a quorum serves its clients *while* its links are bad.
+//!
+//! If requests fail, the same fault and load are repeated as a control, with the same leader, and
+//! without early commit, relays and leader placement. Some outages occur in the control too, so
+//! there are also absolute checks.
+
+mod load;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tenure_runtime::simulation::Crash;
+use tokio::time::sleep;
+
+use self::load::{Load, Results, TTL};
+use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
+use crate::coverage::Event;
+use crate::faults::placement::{end_slowdowns, set_own_priority};
+use crate::faults::{self, BLACK_HOLE, bandwidth, limit_uplinks};
+use crate::plan::BadLinks;
+use crate::server::{Server, Signal};
+
+/// The number of percentage points by which fewer puts, or fewer reads, may succeed than in the
+/// control.
+const TOLERANCE_PERCENT: usize = 15;
+/// The time in which the cluster must replace a leader that cannot replicate.
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
+/// The time that leader placement takes to measure a change, and to act on it.
+const PLACEMENT_TIME: Duration = Duration::from_secs(5);
+
+/// A fault of the links and its load, with all their random choices.
+struct Trial<'a> {
+    cluster: &'a Cluster,
+    kind: BadLinks,
+    leader: Rc<Server>,
+    /// The other servers. A fault of one follower hits the first.
+    followers: Vec<Rc<Server>>,
+    bytes_per_s: u64,
+    /// The time between the failures of two links.
+    stagger: Duration,
+    /// The index of the server that gets a large put.
+    writer: usize,
+}
+
+/// Runs a trial of `kind` in a cluster that has no other faults of the network.
+pub(crate) async fn check(cluster: &Cluster, kind: BadLinks) {
+    let mut random = cluster.split_random();
+    // Earlier transfers must not keep leader placement from acting, nor this trial afterwards.
+    reset_priorities(cluster).await;
+    let leader = cluster.retry(async |_| faults::leader(cluster).await);
+    let leader = cluster.report.within(LIVENESS_BOUND, "service-resumes", "a leader", leader).await;
+    let mut followers = cluster.shuffled();
+    followers.retain(|server| server.index != leader.index);
+    let trial = Trial {
+        cluster,
+        kind,
+        leader,
+        followers,
+        bytes_per_s: random.pick(&[62_500, 125_000]),
+        stagger: Duration::from_millis(random.pick(&[0, 1500])),
+        writer: cluster.any_member(),
+    };
+    cluster.note(Event::BadLinks(kind));
+    let results = trial.run().await;
+    trial.check_absolute(&results);
+    if results.puts_percent.min(results.reads_percent) + TOLERANCE_PERCENT < 100 {
+        trial.compare_with_control(&results).await;
+    }
+    reset_priorities(cluster).await;
+}
+
+impl Trial<'_> {
+    async fn run(&self) -> Results {
+        let Trial { cluster, kind, bytes_per_s, .. } = *self;
+        tracing::info!("fault: {kind:?} at {bytes_per_s} B/s, while {} leads", self.leader.name());
+        let results = self.load().run(cluster, self.impair_links()).await;
+        tracing::info!("fault: {kind:?} ends with {results:?}");
+        cluster.simulation.heal();
+        cluster.simulation.clear_link_limits();
+        end_slowdowns(cluster);
+        cluster.settle().await;
+        results
+    }
+
+    fn load(&self) -> Load {
+        let all_except = |excluded: Option<&Rc<Server>>| {
+            let all = 0..self.cluster.servers.len();
+            all.filter(|&index| excluded.is_none_or(|it| it.index != index)).collect()
+        };
+        let usual = Load {
+            members: all_except(None),
+            bytes_per_s: self.bytes_per_s * 2 / 3,
+            requests_per_s: 5,
+            large_put: None,
+            warm_up: Duration::ZERO,
+        };
+        match self.kind {
+            BadLinks::BlackHole => Load {
+                members: all_except(Some(&self.leader)),
+                bytes_per_s: 15_000,
+                warm_up: RECOVERY_TIME + self.stagger * (self.followers.len() as u32 - 1),
+                ..usual
+            },
+            BadLinks::CutWhileBusy => Load {
+                members: all_except(self.followers.first()),
+                warm_up: PLACEMENT_TIME,
+                ..usual
+            },
+            BadLinks::ThinFavourite | BadLinks::ThinNeighbours => {
+                Load { warm_up: PLACEMENT_TIME + RECOVERY_TIME, ..usual }
+            }
+            BadLinks::LargePut => {
+                let large_put = Some((self.writer, 8 * self.bytes_per_s));
+                Load { bytes_per_s: 100, large_put, ..usual }
+            }
+            BadLinks::Overload => {
+                Load { bytes_per_s: 2 * self.bytes_per_s, requests_per_s: 10, ..usual }
+            }
+        }
+    }
+
+    async fn impair_links(&self) {
+        let Trial { cluster, leader, followers, .. } = self;
+        let limit = |servers: &[Rc<Server>], bytes_per_s| {
+            for server in servers {
+                limit_uplinks(cluster, server, bandwidth(bytes_per_s));
+            }
+        };
+        let thin_bytes_per_s = self.bytes_per_s * 2 / 5;
+        match self.kind {
+            BadLinks::BlackHole => {
+                for follower in followers {
+                    for [from, to] in [[leader, follower], [follower, leader]] {
+                        cluster.simulation.set_link_limits(&from.machine, &to.machine, BLACK_HOLE);
+                    }
+                    sleep(self.stagger).await;
+                }
+            }
+            BadLinks::CutWhileBusy => {
+                limit(&cluster.servers, self.bytes_per_s);
+                cluster.simulation.cut(&leader.machine, &followers[0].machine);
+            }
+            BadLinks::ThinFavourite => {
+                limit(&followers[..1], thin_bytes_per_s);
+                set_priority(cluster, &followers[0], 10).await;
+            }
+            BadLinks::ThinNeighbours => {
+                limit(followers, thin_bytes_per_s);
+                leader.machine.set_link_delay(Duration::from_millis(80));
+            }
+            BadLinks::LargePut | BadLinks::Overload => limit(&cluster.servers, self.bytes_per_s),
+        }
+    }
+
+    fn check_absolute(&self, results: &Results) {
+        let report = &self.cluster.report;
+        let what = || format!("{:?}: {results:?}", self.kind);
+        if self.kind == BadLinks::BlackHole {
+            let serves = results.puts_percent + TOLERANCE_PERCENT >= 100;
+            report.require(serves, "stalled-leader-replaced", what);
+        }
+        if self.kind == BadLinks::Overload {
+            // etcd's Go client renews after a third of the TTL, and gives up at its end.
+            report.require(
+                results.longest_renewal < TTL * 2 / 3,
+                "sessions-survive-overload",
+                what,
+            );
+        }
+        report.require(results.lost_leases == 0, "renewed-lease-lives", what);
+    }
+
+    async fn compare_with_control(&self, results: &Results) {
+        let cluster = self.cluster;
+        restart_all(cluster, true).await;
+        let move_back = async {
+            while faults::leader(cluster).await.is_none_or(|it| it.index != self.leader.index) {
+                faults::move_leader(cluster, &self.leader).await;
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        cluster.report.within(LIVENESS_BOUND, "service-resumes", "move-leader", move_back).await;
+        let control = self.run().await;
+        let is_no_worse = results.puts_percent + TOLERANCE_PERCENT >= control.puts_percent
+            && results.reads_percent + TOLERANCE_PERCENT >= control.reads_percent;
+        cluster.report.require(is_no_worse, "no-worse-than-plain-raft", || {
+            format!("{:?}: {results:?}, but {control:?} in the control", self.kind)
+        });
+        restart_all(cluster, false).await;
+    }
+}
+
+async fn restart_all(cluster: &Cluster, is_plain: bool) {
+    for server in &cluster.servers {
+        server.is_plain.set(is_plain);
+        server.interrupt(Signal::Kill(Crash::Process), RETRY_DELAY);
+    }
+    cluster.settle().await;
+}
+
+/// Sets all priorities to 0. At least one changes, which resets the hysteresis of leader placement.
+async fn reset_priorities(cluster: &Cluster) {
+    set_priority(cluster, &cluster.servers[0], 1).await;
+    for server in &cluster.servers {
+        set_priority(cluster, server, 0).await;
+    }
+}
+
+async fn set_priority(cluster: &Cluster, server: &Server, priority: u32) {
+    let set = cluster.retry(async |_| {
+        set_own_priority(&cluster.dialer.root(server.index, TIMEOUT).await?, priority).await
+    });
+    cluster.report.within(LIVENESS_BOUND, "service-resumes", "a priority is set", set).await;
+}
