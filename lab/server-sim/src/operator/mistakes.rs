@@ -9,8 +9,8 @@ use tokio::time::sleep;
 
 use super::copies::run_copy;
 use super::{
-    add_all, await_new_members, await_rejection, force, let_members_meet, replace, start, stop,
-    wipe,
+    add_all, await_new_members, await_rejection, force, let_members_meet, partition, replace,
+    start, stop, wipe,
 };
 use crate::cluster::Cluster;
 use crate::coverage::Event;
@@ -174,29 +174,29 @@ async fn reject_and_replace(cluster: &Cluster, servers: &[Rc<Server>]) {
     cluster.settle().await;
 }
 
-/// Sometimes isolates the first member that a joining server asks for its id, so that this member
-/// misses the replacement of `replaced`. Returns whether it has done so.
-fn maybe_isolate_first_peer(cluster: &Cluster, replaced: &[Rc<Server>]) -> bool {
-    let [replaced] = replaced else { return false };
-    // With fewer members, the replacement would have no quorum.
-    let can_isolate = cluster.servers.len() >= 5 && cluster.plan.faults.contains(&Fault::Isolate);
-    if !can_isolate || cluster.percent(50) {
-        return false;
-    }
+/// Replaces a member while the first peer that the new server asks for its id is isolated, and so
+/// still lists the old member.
+async fn replace_beside_stale_peer(cluster: &Cluster, replaced: &Rc<Server>) {
     let peer = &cluster.servers[usize::from(replaced.index == 0)];
-    tracing::info!("fault: Isolate at {}", peer.name());
-    for other in cluster.servers.iter().filter(|other| other.index != peer.index) {
-        cluster.simulation.cut(&peer.machine, &other.machine);
-    }
-    true
+    let mut others = cluster.servers.clone();
+    others.retain(|other| other.index != peer.index && other.index != replaced.index);
+    // The old member would relay for the peer.
+    replaced.stop().await;
+    partition(cluster, from_ref(peer), &others);
+    replace(cluster, from_ref(replaced)).await;
+    cluster.pause(1000).await;
+    cluster.simulation.heal();
 }
 
 async fn replace_during_faults(cluster: &Cluster, servers: &[Rc<Server>]) {
-    let has_stale_member = maybe_isolate_first_peer(cluster, servers);
+    // With fewer members, the replacement would have no quorum.
+    let can_isolate = cluster.servers.len() >= 5 && cluster.plan.faults.contains(&Fault::Isolate);
     let steps = async {
-        replace(cluster, servers).await;
-        if has_stale_member {
-            cluster.simulation.heal();
+        match servers {
+            [one] if can_isolate && cluster.percent(50) => {
+                replace_beside_stale_peer(cluster, one).await;
+            }
+            _ => replace(cluster, servers).await,
         }
         // After such a crash, the new member gets its id from members that have not applied their
         // logs yet.
