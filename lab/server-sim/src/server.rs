@@ -468,6 +468,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         heartbeat_interval_ms: 100,
         election_timeout_ms: 1000,
         leader_placement: true,
+        drain_without_leader: true,
         early_commit: EarlyCommit::Auto,
         suspect_silent_leader: true,
         peer_relay: true,

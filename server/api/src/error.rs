@@ -60,6 +60,7 @@ table! {
     Compacted, OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     FutureRevision, OutOfRange, "etcdserver: mvcc: required revision is a future revision";
     NoSpace, ResourceExhausted, "etcdserver: mvcc: database space exceeded";
+    Draining, Unavailable, "tenure: this member has lost its leader; use another member";
     NotCaughtUp, Unavailable,
         "tenure: this member has not caught up with a leader since it started, \
          so its data may be incomplete: start a majority of the members and check their logs \

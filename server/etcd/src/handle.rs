@@ -12,6 +12,7 @@ use tenure_store::{Access, Caller, Operation, Snapshot};
 use tonic::{Request, Status};
 
 use crate::convert::{Responder, to_status};
+use crate::grpc::cancellation::requires_leader;
 use crate::metrics::Metrics;
 
 /// The context that every gRPC handler needs: the service and the metrics. Cheap to clone.
@@ -135,9 +136,8 @@ impl Handle {
         {
             return Err(ApiError::InvalidClientApiVersion.into());
         }
-        let wants_leader =
-            metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
-        if wants_leader && !self.service.leadership().borrow().is_available() {
+        if requires_leader(metadata.as_ref()) && !self.service.leadership().borrow().is_available()
+        {
             return Err(ApiError::NoLeader.into());
         }
         Ok(())

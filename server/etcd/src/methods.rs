@@ -5,6 +5,16 @@
 /// The full name of the gRPC service for watches.
 pub(crate) const WATCH: &str = "etcdserverpb.Watch";
 
+/// Whether `path` names a stream that would stay open and silent without a leader.
+pub(crate) fn is_leader_stream(path: &str) -> bool {
+    matches!(
+        path,
+        "/etcdserverpb.Watch/Watch"
+            | "/etcdserverpb.Lease/LeaseKeepAlive"
+            | "/v3electionpb.Election/Observe"
+    )
+}
+
 /// The access rule of a method: the callers that may use it while authentication is enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Rule {

@@ -41,7 +41,7 @@ pub struct Options {
     pub extensive_metrics: bool,
     /// The duration above which a request is logged as slow.
     pub slow_request: Duration,
-    /// The Raft election timeout, in milliseconds. The timeout for a leadership transfer and the
-    /// grace period of streams that require a leader are derived from it.
+    /// The Raft election timeout, in milliseconds. The timeout for a leadership transfer is derived
+    /// from it.
     pub election_timeout_ms: u64,
 }

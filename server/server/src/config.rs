@@ -81,6 +81,8 @@ pub struct Config {
     pub initial_election_tick_advance: bool,
     /// Whether leadership moves automatically, by measured latencies and election priorities.
     pub leader_placement: bool,
+    /// Whether a member that has lost its leader sends its clients to other members.
+    pub drain_without_leader: bool,
     /// The conditions under which followers commit without waiting for the leader.
     pub early_commit: EarlyCommit,
     /// The maximum size of a request, in bytes.
@@ -461,6 +463,7 @@ impl Config {
         tenure_service::Options {
             max_connections,
             max_request_bytes: self.max_request_bytes,
+            drain_without_leader: self.drain_without_leader,
             max_txn_ops: self.max_txn_ops,
             memory_budget_bytes: self.memory_budget_bytes,
             memory_probe: self.memory_probe.clone(),

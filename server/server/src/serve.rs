@@ -169,7 +169,7 @@ async fn run_once(
     let late = listeners::for_clients(config, client_tls.as_ref(), |scope| !is_early(scope));
     client_listeners.extend(late.await?);
     let front_end = config.front_end_options(on_log_level.clone());
-    let mut clients = tenure_etcd::serve(service.clone(), front_end, client_listeners).await;
+    let mut clients = tenure_etcd::serve(service.clone(), &front_end, client_listeners);
     let tree_updates = running.take_tree_updates();
     tenure_zookeeper::serve(
         running.service(),

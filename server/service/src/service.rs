@@ -25,6 +25,7 @@ use crate::auth::passwords::Passwords;
 use crate::auth::tokens::AcceptedTokens;
 use crate::error::{Error, Limit};
 use crate::member::compaction_hashes::CompactionHashes;
+use crate::member::leader_loss::LeaderLoss;
 use crate::member::lease_ids::LeaseIds;
 use crate::member::no_space_alarm::NoSpaceAlarm;
 use crate::member::published_state::PublishedState;
@@ -46,6 +47,8 @@ pub struct Service {
     pub(crate) shared: Arc<Shared>,
     /// The caller on whose behalf requests are made; `None` if the client has not authenticated.
     caller: Option<Arc<Caller>>,
+    /// Whether requests wait for a leader even while the member drains.
+    pub(crate) ignores_draining: bool,
 }
 
 /// The settings and components that all clones of a [`Service`] share.
@@ -54,6 +57,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) max_request_bytes: usize,
     pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) leader_loss: LeaderLoss,
     pub(crate) state: PublishedState,
     pub(crate) reads: ReadBatches,
     pub(crate) renewals: mpsc::Sender<Renewal>,
@@ -130,7 +134,7 @@ pub struct Executed<T> {
 
 impl Service {
     pub(crate) fn new(shared: Shared) -> Service {
-        Service { shared: Arc::new(shared), caller: None }
+        Service { shared: Arc::new(shared), caller: None, ignores_draining: false }
     }
 
     // ---- Callers --------------------------------------------------------------------------------
@@ -138,7 +142,7 @@ impl Service {
     /// Returns a handle to the same service that makes requests on behalf of `caller`.
     #[must_use]
     pub fn with_caller(&self, caller: Option<Arc<Caller>>) -> Service {
-        Service { shared: self.shared.clone(), caller }
+        Service { shared: self.shared.clone(), caller, ignores_draining: self.ignores_draining }
     }
 
     /// Returns a handle whose caller is the member itself, which has all permissions.
@@ -270,12 +274,11 @@ impl Service {
         respond: fn(Written) -> Result<T, Error>,
     ) -> impl Future<Output = Result<T, Error>> {
         async move {
-            let permit = self
-                .shared
-                .writes
-                .admit(checked.as_ref().map_err(Error::clone)?.1)
-                .await
-                .map_err(|error| self.not_admitted(error))?;
+            let cost = checked.as_ref().map_err(Error::clone)?.1;
+            let admission = async {
+                self.shared.writes.admit(cost).await.map_err(|error| self.not_admitted(error))
+            };
+            let ((), permit) = tokio::try_join!(biased; self.require_leader(), admission)?;
             let mut proposal = checked?.0;
             if proposal.0.may_read_files() {
                 // Boxed, to keep the future of every other write small.
@@ -350,6 +353,7 @@ impl Service {
     /// [`Error::Failed`] if the read cannot be confirmed, for example without a leader, and
     /// [`Error::Overloaded`] if too many requests are pending.
     pub async fn read(&self) -> Result<ReadPoint, Error> {
+        self.require_leader().await?;
         self.shared.reads.read(&self.shared.member).await.map_err(|failure| self.failed(failure))
     }
 
@@ -409,6 +413,7 @@ impl Service {
     /// [`Error::ChangeRefused`] if the leader rejects the change, and [`Error::Failed`] if the
     /// request fails.
     pub async fn change_members(&self, change: MemberChange, force: bool) -> Result<(), Error> {
+        self.require_leader().await?;
         Ok(self
             .shared
             .member

@@ -126,6 +126,10 @@ pub(crate) struct ServeArguments {
     /// higher election priority
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     leader_placement: bool,
+    /// After three election timeouts without a leader, end watches and refuse the requests that
+    /// need a leader, so that clients move to other members. If false, they wait, as with etcd
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    drain_without_leader: bool,
     /// Let followers serve writes and reads in one round trip instead of two: `off`, `always`, or
     /// `auto` for where a round trip takes longer than an fsync. The leader's setting applies
     #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = parse_early_commit)]
@@ -282,7 +286,7 @@ impl ServeArguments {
         let client_urls =
             |urls: &Option<Urls>| urls.as_ref().map_or_else(Vec::new, |urls| urls.0.clone());
         // In etcd zero means the default, as in an empty configuration.
-        let or_default = |entries, default| if entries == 0 { default } else { entries };
+        let or_default = |value, default| if value == 0 { default } else { value };
         Ok(Config {
             host: super::local_address::host(
                 self.feature_gates.as_deref(),
@@ -317,6 +321,7 @@ impl ServeArguments {
             heartbeat_interval_ms: self.heartbeat_interval,
             election_timeout_ms: self.election_timeout,
             leader_placement: self.leader_placement,
+            drain_without_leader: self.drain_without_leader,
             early_commit: self.early_commit,
             initial_election_tick_advance: self.initial_election_tick_advance,
             suspect_silent_leader: self.suspect_silent_leader,
@@ -339,11 +344,10 @@ impl ServeArguments {
             ),
             corrupt_check_time: self.corrupt_check_time,
             bcrypt_cost: self.bcrypt_cost,
-            auth_token_ttl: Duration::from_secs(if self.auth_token_ttl == 0 {
-                DEFAULT_TOKEN_TTL_S
-            } else {
-                self.auth_token_ttl
-            }),
+            auth_token_ttl: Duration::from_secs(or_default(
+                self.auth_token_ttl,
+                DEFAULT_TOKEN_TTL_S,
+            )),
             accept_tokens: self.auth_token.is_enabled,
             root_password: self.root_password_file.clone(),
             jwt: self.auth_token.jwt.clone(),

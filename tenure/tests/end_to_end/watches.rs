@@ -208,8 +208,8 @@ async fn streams_end_with_a_status_when_their_member_stops() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_stream_that_needs_a_leader_ends_without_one_and_others_continue() {
-    let mut cluster = Cluster::in_process(3, |_| ()).await;
+async fn without_draining_only_a_stream_that_requires_a_leader_ends() {
+    let mut cluster = Cluster::in_process(3, |config| config.drain_without_leader = false).await;
     let port = cluster.members[0].client_port;
     let mut patient = Watcher::open(port).await.expect("a stream");
     patient.create(prefix("w", 0));

@@ -32,8 +32,12 @@ pub(super) async fn wait(service: &Service, kind: Kind) -> Result<(), ApiError> 
         AuthReadiness::OfOwnLog => is_status || is_local,
         AuthReadiness::NotWhileAlone | AuthReadiness::Blocked | AuthReadiness::Yes => true,
     };
-    match timeout(MAX_WAIT, known.wait_for(is_decided)).await.map(|known| known.map(|known| *known))
-    {
+    let decided = tokio::select! {
+        biased;
+        known = timeout(MAX_WAIT, known.wait_for(is_decided)) => known.map(|it| it.map(|it| *it)),
+        () = service.leader_loss().draining() => Ok(Ok(AuthReadiness::NotWhileAlone)),
+    };
+    match decided {
         Ok(Ok(AuthReadiness::Yes)) => Ok(()),
         Ok(Ok(AuthReadiness::OfOwnLog | AuthReadiness::Blocked)) if is_status => Ok(()),
         // The Alarm handler itself rejects the actions that change an alarm.

@@ -38,6 +38,7 @@ pub(crate) fn to_status(error: Error) -> Status {
         }
         Error::Stalled => Status::deadline_exceeded(error.to_string()),
         Error::Canceled => ApiError::Canceled.into(),
+        Error::Draining => ApiError::Draining.into(),
         Error::LockExpired => Status::unknown("mutex: session is expired"),
         Error::Internal(text) => Status::internal(text),
     }

@@ -1,8 +1,6 @@
-//! Cancels a call as its metadata requests: at its deadline (`grpc-timeout`), or, for a stream with
-//! `hasleader`, when this member has had no leader for a while, so that the client moves to another
-//! member.
+//! Cancels a call at its deadline (`grpc-timeout`), and a stream when this member has lost its
+//! leader, so that the client moves to another member.
 
-use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -12,9 +10,8 @@ use axum::body::{Bytes, HttpBody};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use http_body::Frame;
 use tenure_api::ApiError;
-use tenure_runtime::Leadership;
-use tokio::sync::watch;
-use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
+use tenure_service::LeaderLoss;
+use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -25,50 +22,46 @@ const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// Maximum number of digits in a `grpc-timeout` value.
 const MAX_DIGITS: usize = 8;
 
-/// Detects that this member has had no leader for longer than a grace period.
-#[derive(Clone)]
-pub(crate) struct LeaderLoss {
-    pub(crate) leadership: watch::Receiver<Leadership>,
-    /// The time without a leader that is tolerated. It is longer than an election, since reopening
-    /// a stream costs more than retrying a request.
-    pub(crate) grace_period: Duration,
-}
-
-impl LeaderLoss {
-    async fn occurs(mut self) {
-        while self.leadership.wait_for(|now| now.leader_id.is_none()).await.is_ok() {
-            let has_leader = self.leadership.wait_for(|now| now.leader_id.is_some());
-            match timeout(self.grace_period, has_leader).await.map(|result| result.is_ok()) {
-                Err(_) => return,
-                Ok(true) => {}
-                Ok(false) => break,
-            }
-        }
-        // The member is stopping, which ends the stream with another status.
-        pending::<()>().await;
-    }
+/// Whether the client wants a call to fail with [`ApiError::NoLeader`] if there is no leader.
+pub(crate) fn requires_leader(headers: &HeaderMap) -> bool {
+    headers.get(HAS_LEADER).is_some_and(|value| value == "true")
 }
 
 /// The conditions under which a call is cancelled: a deadline, the loss of the leader, or both.
 pub(crate) struct Cancellation {
     deadline: Option<Instant>,
-    leader_loss: Option<LeaderLoss>,
+    /// The detector, and the error with which the call then ends.
+    leader_loss: Option<(LeaderLoss, ApiError)>,
 }
 
 impl Cancellation {
-    /// Reads from a call's metadata whether it has a deadline or requires a leader. Returns `None`
-    /// if it has neither condition, and fails if `grpc-timeout` is malformed.
-    pub(crate) fn from_headers(
+    /// Returns the conditions for a call with these headers, or `None` if it has neither.
+    /// `is_leader_stream` says whether the call is a stream that a draining member ends.
+    ///
+    /// Fails if `grpc-timeout` is malformed, or if such a stream is opened while the member drains.
+    pub(crate) fn new(
         headers: &HeaderMap,
+        is_leader_stream: bool,
         leader_loss: &LeaderLoss,
     ) -> Result<Option<Cancellation>, Status> {
         let malformed = |text| Status::internal(format!("malformed grpc-timeout: {text:?}"));
         let timeout =
             headers.get(GRPC_TIMEOUT).map(|text| parse(text).ok_or_else(|| malformed(text)));
         let deadline = timeout.transpose()?.and_then(|timeout| Instant::now().checked_add(timeout));
-        let requires_leader = headers.get(HAS_LEADER).is_some_and(|value| value == "true");
-        let leader_loss = requires_leader.then(|| leader_loss.clone());
-        Ok((deadline.is_some() || requires_leader)
+        // Clients resume a watch after any `Unavailable` but `NoLeader`.
+        let error = if requires_leader(headers) {
+            Some(ApiError::NoLeader)
+        } else {
+            (is_leader_stream && leader_loss.drains()).then_some(ApiError::Draining)
+        };
+        if let Some(error) = error
+            && is_leader_stream
+            && leader_loss.is_draining()
+        {
+            return Err(error.into());
+        }
+        let leader_loss = error.map(|error| (leader_loss.clone(), error));
+        Ok((deadline.is_some() || error.is_some())
             .then_some(Cancellation { deadline, leader_loss }))
     }
 
@@ -131,7 +124,7 @@ struct Cancellable {
     /// The timer for the deadline. Like `leader_lost`, it is created only when the body is first
     /// pending, so a response that is ready at once allocates neither.
     timer: Option<Pin<Box<Sleep>>>,
-    leader_lost: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    leader_lost: Option<Pin<Box<dyn Future<Output = ApiError> + Send>>>,
 }
 
 impl Cancellable {
@@ -147,11 +140,14 @@ impl Cancellable {
         if self.messages.is_incomplete() {
             return Poll::Pending;
         }
-        if let Some(loss) = self.cancellation.leader_loss.take() {
-            self.leader_lost = Some(Box::pin(loss.occurs()));
+        if let Some((loss, error)) = self.cancellation.leader_loss.take() {
+            self.leader_lost = Some(Box::pin(async move {
+                loss.occurs().await;
+                error
+            }));
         }
         let Some(lost) = &mut self.leader_lost else { return Poll::Pending };
-        lost.as_mut().poll(cx).map(|()| ApiError::NoLeader.into())
+        lost.as_mut().poll(cx).map(Status::from)
     }
 
     /// Ends the body with `status`: as trailers between messages, or as a stream reset within a
@@ -206,9 +202,13 @@ impl HttpBody for Cancellable {
 #[cfg(test)]
 mod tests {
     use std::error::Error;
+    use std::future::pending;
 
     use tenure_raft::NodeId;
+    use tenure_runtime::Leadership;
     use tokio::sync::mpsc::{Sender, channel};
+    use tokio::sync::watch;
+    use tokio::time::timeout;
     use tonic::Code;
     use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
@@ -244,10 +244,9 @@ mod tests {
     ) -> (watch::Sender<Leadership>, Sender<Result<Bytes, Status>>, Body) {
         let (leader, leadership) = watch::channel(leadership(1));
         let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
-        let cancellation = Cancellation::from_headers(
-            &headers,
-            &LeaderLoss { leadership, grace_period: GRACE_PERIOD },
-        );
+        let (leader_loss, detection) = LeaderLoss::new(leadership, GRACE_PERIOD / 3, true);
+        tokio::spawn(detection);
+        let cancellation = Cancellation::new(&headers, true, &leader_loss);
         let (sender, data) = channel(4);
         let response =
             Response::new(Body::new(axum::body::Body::from_stream(ReceiverStream::new(data))));
@@ -296,13 +295,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn require_leader_stream_survives_an_election_but_not_quorum_loss() {
-        let (leader, _sender, mut body) = call(HAS_LEADER, "true").await;
-        for (leader_id, time) in [(0, GRACE_PERIOD / 2), (2, GRACE_PERIOD * 10)] {
-            leader.send_replace(leadership(leader_id));
-            assert!(timeout(time, next(&mut body)).await.is_err());
+    async fn a_stream_survives_an_election_but_not_quorum_loss() {
+        for (value, error) in [("true", ApiError::NoLeader), ("false", ApiError::Draining)] {
+            let (leader, _sender, mut body) = call(HAS_LEADER, value).await;
+            for (leader_id, time) in [(0, GRACE_PERIOD / 2), (2, GRACE_PERIOD * 10)] {
+                leader.send_replace(leadership(leader_id));
+                assert!(timeout(time, next(&mut body)).await.is_err());
+            }
+            leader.send_replace(leadership(0));
+            assert_eq!(ApiError::from_message(status(&mut body).await.message()), Some(error));
         }
-        leader.send_replace(leadership(0));
-        assert_eq!(status(&mut body).await.message(), "etcdserver: no leader");
     }
 }

@@ -29,6 +29,8 @@ pub(crate) type Call = Pin<Box<dyn Future<Output = Result<Response<Body>, Infall
 
 /// A future that produces a response. While it is polled, the requesting client is set as the
 /// current client, so that memory reservations are charged to that client's budget.
+///
+/// A response with an [`h2::Reason`] as an extension is not sent, and resets the stream instead.
 pub(crate) struct PendingResponse {
     call: Call,
     reserved: Option<Arc<Reservation>>,
@@ -43,7 +45,7 @@ impl PendingResponse {
 }
 
 impl Future for PendingResponse {
-    type Output = Result<Response<ResponseBody>, Infallible>;
+    type Output = Result<Response<ResponseBody>, h2::Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let PendingResponse { call, reserved } = &mut *self;
@@ -52,6 +54,9 @@ impl Future for PendingResponse {
             None => call.as_mut().poll(cx),
         };
         let Ok(response) = ready!(response);
+        if let Some(&reason) = response.extensions().get::<h2::Reason>() {
+            return Poll::Ready(Err(reason.into()));
+        }
         let reserved = reserved.take();
         Poll::Ready(Ok(response.map(|body| ResponseBody::new(body, reserved, cx))))
     }
@@ -151,7 +156,7 @@ mod tests {
     async fn respond(reserved: &Arc<Reservation>, bytes: usize) -> ResponseBody {
         let body = Body::new(axum::body::Body::from(vec![7; bytes]));
         let call = Box::pin(async { Ok(Response::new(body)) });
-        let Ok(response) = PendingResponse::new(call, Some(reserved.clone())).await;
+        let response = PendingResponse::new(call, Some(reserved.clone())).await.expect("no reset");
         response.into_body()
     }
 

@@ -4,14 +4,13 @@
 //! of a request's headers: otherwise it would hold a file descriptor indefinitely.
 
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use tenure_net::Listener;
 use tenure_net::tls::Stream;
 use tenure_service::Service;
@@ -21,12 +20,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Sleep, sleep, timeout};
+use tonic_health::server::HealthReporter;
 
 use crate::grpc::authority::MaskedAuthority;
 use crate::grpc::write_coalescing::Coalescing;
 use crate::handle::Handle;
 use crate::metrics::Metrics;
 use crate::options::Options;
+use crate::port::draining::{self, HANDSHAKE_DELAY};
 use crate::port::preface::WholePreface;
 use crate::port::router::{ConnectionServices, Scope, Services};
 
@@ -50,35 +51,36 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// memory budget.
 const MAX_HEADERS_BYTES: usize = 32 << 10;
 
-/// Serves clients on `listeners`. The future returns one task per listener; when the service
-/// [stops](Service::stopping), each task finishes its requests in flight and ends.
+/// Serves clients on `listeners`. When the service [stops](Service::stopping), the returned tasks
+/// finish their requests in flight and end.
 pub fn serve(
     service: Service,
-    options: Options,
+    options: &Options,
     listeners: Vec<(Scope, Listener)>,
-) -> Pin<Box<dyn Future<Output = JoinSet<()>>>> {
-    // An `async fn` would be compiled in the crate that polls it, with all that it spawns (ADR 34).
-    Box::pin(async move {
-        let handle = Handle { metrics: Metrics::new(&service, &options), service };
-        let services = Arc::new(Services::new(&handle, &options).await);
-        let http = http(&options);
-        let connections = handle.service.connections();
-        let serve = |(scope, listener): (Scope, Listener)| {
-            let address = tracing::field::display(&listener.socket);
-            let tls = listener.tls.is_some();
-            tracing::info!(address, traffic = ?scope, tls, "serving client traffic");
-            let connections =
-                if scope == Scope::Probes { &connections.for_probes() } else { connections };
-            let port = Arc::new(ClientPort {
-                service: handle.service.clone(),
-                services: services.clone(),
-                http: http.clone(),
-                scope,
-            });
-            port.serve(connections.listen(listener), handle.service.stopping().clone())
-        };
-        listeners.into_iter().map(serve).collect()
-    })
+) -> JoinSet<()> {
+    let handle = Handle { metrics: Metrics::new(&service, options), service };
+    let health = HealthReporter::new();
+    let services = Arc::new(Services::new(&handle, options, health.clone()));
+    let http = http(options);
+    let connections = handle.service.connections();
+    let serve = |(scope, listener): (Scope, Listener)| {
+        let address = tracing::field::display(&listener.socket);
+        let tls = listener.tls.is_some();
+        tracing::info!(address, traffic = ?scope, tls, "serving client traffic");
+        let connections =
+            if scope == Scope::Probes { &connections.for_probes() } else { connections };
+        let port = Arc::new(ClientPort {
+            service: handle.service.clone(),
+            services: services.clone(),
+            http: http.clone(),
+            scope,
+        });
+        port.serve(connections.listen(listener), handle.service.stopping().clone())
+    };
+    let mut tasks: JoinSet<()> = listeners.into_iter().map(serve).collect();
+    let leader_loss = handle.service.leader_loss().clone();
+    tasks.spawn(draining::report_health(health, leader_loss, handle.service.stopping().clone()));
+    tasks
 }
 
 /// The state that all connections of one listener share: the services, the HTTP settings, and the
@@ -93,27 +95,29 @@ struct ClientPort {
 impl ClientPort {
     /// Accepts connections until `stopping` is set, and then waits for the requests in flight.
     async fn serve(self: Arc<Self>, mut acceptor: Acceptor, mut stopping: watch::Receiver<bool>) {
-        let graceful = GracefulShutdown::new();
+        // Each connection holds a receiver until its last request has ended.
+        let open = watch::Sender::new(());
         loop {
             let incoming = tokio::select! {
                 incoming = acceptor.next() => incoming,
                 _ = stopping.wait_for(|stop| *stop) => break,
             };
             let port = self.clone();
-            let watcher = graceful.watcher();
-            incoming.spawn(|accepted| port.serve_http(accepted, watcher));
+            let guard = open.subscribe();
+            incoming.spawn(|accepted| port.serve_http(accepted, guard));
         }
         drop(acceptor);
-        graceful.shutdown().await;
+        open.closed().await;
     }
 
     async fn serve_http(
         self: Arc<Self>,
         Accepted { stream, slot, client, .. }: Accepted,
-        graceful: Watcher,
+        guard: watch::Receiver<()>,
     ) {
         let service = ConnectionServices::new(&self.services, &stream, self.scope, slot, client);
         let upgrade = service.upgrade();
+        let mut go_away = service.go_away();
         let mut stopping = self.service.stopping().clone();
         let opened = tokio::select! {
             biased;
@@ -126,7 +130,20 @@ impl ClientPort {
         };
         let stream = TokioIo::new(Coalescing::new(MaskedAuthority::new(stream)));
         let connection = self.http.serve_connection_with_upgrades(stream, service).into_owned();
-        if let Err(error) = graceful.watch(connection).await {
+        let serve = async move {
+            let _guard = guard;
+            let mut connection = pin!(connection);
+            tokio::select! {
+                biased;
+                result = &mut connection => return result,
+                _ = go_away.changed() => {}
+                _ = stopping.wait_for(|stop| *stop) => {}
+            }
+            connection.as_mut().graceful_shutdown();
+            drop(go_away);
+            connection.await
+        };
+        if let Err(error) = serve.await {
             tracing::debug!(%error, "client connection failed");
         }
         // A WebSocket session runs in this task, so that it keeps the connection's descriptor
@@ -138,15 +155,28 @@ impl ClientPort {
     ///
     /// A gRPC client balances its calls over all servers that have completed the HTTP/2 handshake.
     /// So a new member, like one of etcd, delays that until it has received the cluster's state.
+    /// A draining member delays it briefly.
     async fn open(&self, stream: Stream) -> io::Result<WholePreface<FirstBytesTimeout<Stream>>> {
-        let stream = WholePreface::read_from(FirstBytesTimeout::new(stream)).await?;
-        // A voter never waits, so that its status can be read while there is no quorum.
+        let mut stream = WholePreface::read_from(FirstBytesTimeout::new(stream)).await?;
+        if !stream.is_http2() || self.scope == Scope::Probes {
+            return Ok(stream);
+        }
+        // A voter does not wait for the state, so that its status can be read without a quorum.
         let is_learner = self.service.leadership().borrow().is_learner;
-        if is_learner && stream.is_http2() && self.scope != Scope::Probes {
+        if is_learner {
             let own_id = self.service.identity().member_id;
             let mut applied = self.service.member().membership();
             let joined = applied.wait_for(|members| members.iter().any(|it| it.id == own_id));
             timeout(JOIN_WAIT, joined).await?.map_err(io::Error::other)?;
+        }
+        if draining::drains_connections(&self.service) {
+            tokio::select! {
+                biased;
+                // A client that does not wait for the handshake, such as tonic, gains nothing.
+                read = stream.read_until_request() => read?,
+                () = self.service.leader_loss().ends() => {}
+                () = sleep(HANDSHAKE_DELAY) => {}
+            }
         }
         Ok(stream)
     }

@@ -12,6 +12,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 /// The first bytes of an HTTP/2 client (RFC 9113 §3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The size of a frame's header, and the type of the frame that begins a request (RFC 9113 §4.1).
+const FRAME_HEADER_BYTES: usize = 9;
+const HEADERS: u8 = 1;
+/// Maximum number of bytes that are read ahead in search of a request.
+const MAX_HELD_BYTES: usize = 1 << 10;
 
 /// A connection whose first read returns the whole preface, if the client has sent one.
 pub(super) struct WholePreface<S> {
@@ -30,6 +35,26 @@ impl<S: AsyncRead + Unpin> WholePreface<S> {
             }
         }
         Ok(WholePreface { stream, held })
+    }
+
+    /// Reads ahead until an HTTP/2 client begins a request, or closes the connection. Cancel safe.
+    pub(super) async fn read_until_request(&mut self) -> io::Result<()> {
+        let mut frame = PREFACE.len();
+        while self.held.len() < MAX_HELD_BYTES {
+            match self.held.get(frame..).and_then(<[u8]>::first_chunk) {
+                Some([_, _, _, HEADERS]) => break,
+                Some(&[high, middle, low, _]) => {
+                    frame +=
+                        FRAME_HEADER_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
+                }
+                None => {
+                    if self.stream.read_buf(&mut self.held).await? == 0 {
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Whether the client speaks HTTP/2. The result is valid until the first read.

@@ -15,6 +15,7 @@ use tenure_net::ConnectionSlot;
 use tenure_net::tls::Stream;
 use tenure_service::admission::memory_budget::{Client, Reservation};
 use tenure_store::Caller;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
@@ -25,7 +26,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 
 use crate::auth::{CommonName, Credentials, identify, is_anybody};
 use crate::convert::to_status;
-use crate::grpc::cancellation::{Cancellation, LeaderLoss};
+use crate::grpc::cancellation::Cancellation;
 use crate::grpc::chunked_body;
 use crate::grpc::compat;
 use crate::grpc::oversize;
@@ -39,9 +40,10 @@ use crate::http::endpoints;
 use crate::http::gateway::websocket::{self, Post, Upgrade};
 use crate::http::gateway::{self, Input};
 use crate::http::health;
-use crate::methods::WATCH;
+use crate::methods::{WATCH, is_leader_stream};
 use crate::metrics::Metered;
 use crate::options::Options;
+use crate::port::draining::Refusal;
 use crate::port::handlers::{Handlers, KEEP_ALIVE};
 use crate::services::auth::AuthService;
 use crate::services::cluster::ClusterService;
@@ -64,7 +66,6 @@ pub(crate) struct Services {
     endpoints: Router,
     max_message_bytes: usize,
     cors: Arc<Cors>,
-    leader_loss: LeaderLoss,
     /// Whether a client without a token is authenticated by its TLS certificate, with the common
     /// name as the user name.
     client_cert_auth: bool,
@@ -73,7 +74,7 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    pub(crate) async fn new(handle: &Handle, options: &Options) -> Services {
+    pub(crate) fn new(handle: &Handle, options: &Options, reporter: HealthReporter) -> Services {
         let max_bytes = oversize::max_message_bytes(handle.service.max_request_bytes());
         let transfer_timeout = Duration::from_millis(options.election_timeout_ms * 2);
         let quota_bytes =
@@ -91,8 +92,6 @@ impl Services {
             election: ElectionService { handle: handle.clone() },
             max_message_bytes: max_bytes,
         };
-        let reporter = HealthReporter::new();
-        reporter.set_service_status("", tonic_health::ServingStatus::Serving).await;
         let health = HealthServer::new(HealthService::from_health_reporter(reporter));
         let encoding = compat::ENCODING;
         let endpoints = endpoints::router(handle.clone())
@@ -106,10 +105,6 @@ impl Services {
             endpoints: endpoints.fallback(endpoints::not_found).with_state(()),
             max_message_bytes: max_bytes,
             cors: Arc::new(Cors::new(&options.cors, &options.host_whitelist)),
-            leader_loss: LeaderLoss {
-                leadership: handle.service.leadership().clone(),
-                grace_period: Duration::from_millis(3 * options.election_timeout_ms),
-            },
             client_cert_auth: options.client_cert_auth,
             enable_grpc_gateway: options.enable_grpc_gateway,
         }
@@ -147,7 +142,11 @@ impl Services {
         request: Request<Input>,
     ) -> Call {
         let counted = self.handle.metrics.calls.begin(request.uri().path());
-        let cancellation = Cancellation::from_headers(request.headers(), &self.leader_loss);
+        let cancellation = Cancellation::new(
+            request.headers(),
+            is_leader_stream(request.uri().path()),
+            self.handle.service.leader_loss(),
+        );
         let is_stream = matches!(service, Service::Watch(_)) || request.uri().path() == KEEP_ALIVE;
         let mut request = request.map(|body| {
             let body = Counted::new(body, reserved, self.max_message_bytes);
@@ -319,6 +318,8 @@ pub(crate) struct ConnectionServices {
     /// too many are open.
     slot: Arc<ConnectionSlot>,
     client: Arc<Client>,
+    /// The request for a GOAWAY. The connection's task drops its receiver when it has complied.
+    go_away: watch::Sender<()>,
 }
 
 impl ConnectionServices {
@@ -343,7 +344,13 @@ impl ConnectionServices {
             scope,
             slot,
             client,
+            go_away: watch::Sender::new(()),
         }
+    }
+
+    /// Returns a receiver that changes when the connection should be shut down gracefully.
+    pub(crate) fn go_away(&self) -> watch::Receiver<()> {
+        self.go_away.subscribe()
     }
 
     /// Returns the cell that holds the WebSocket session, if the client upgrades this connection.
@@ -401,12 +408,15 @@ impl ConnectionServices {
             return Box::pin(async { Ok(endpoints::no_page().map(Body::new)) });
         }
         if let Some(service) = service {
-            return self.services.respond(
-                service,
-                reserved,
-                self.common_name.clone(),
-                request.map(Input::Grpc),
-            );
+            let member = &self.services.handle.service;
+            let refusal =
+                member.leader_loss().may_drain_soon().then(|| Refusal::for_call(request.headers()));
+            let request = request.map(Input::Grpc);
+            let call = self.services.respond(service, reserved, self.common_name.clone(), request);
+            return match refusal {
+                Some(refusal) => refusal.wrap(call, member.clone(), self.go_away.clone()),
+                None => call,
+            };
         }
         if self.scope == Scope::Probes {
             return self.serve_http(reserved, request);
@@ -423,7 +433,7 @@ impl ConnectionServices {
 
 impl hyper::service::Service<Request<Incoming>> for ConnectionServices {
     type Response = Response<ResponseBody>;
-    type Error = Infallible;
+    type Error = h2::Error;
     type Future = PendingResponse;
 
     fn call(&self, request: Request<Incoming>) -> PendingResponse {

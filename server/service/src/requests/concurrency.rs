@@ -71,16 +71,18 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// [`Error::LockExpired`] if the lease ends during the wait, or the error of a write or read
-    /// that has failed.
+    /// [`Error::LockExpired`] if the lease ends during the wait, [`Error::Draining`] if the member
+    /// drains, or the error of a write or read that has failed.
     pub async fn lock(&self, name: Bytes, lease: i64, value: Bytes) -> Result<HeldLock, Error> {
+        self.require_leader().await?;
         let has_own_lease = lease == 0;
         let (response, outcome) = oneshot::channel();
         let reserved = Reservation::for_current_client();
         if let Some(reserved) = &reserved {
             reserved.take(CLAIM_BYTES + name.len() + value.len())?;
         }
-        let mut waiter = LockWaiter { service: self.clone(), name, lease, has_own_lease, value };
+        let service = self.clone().without_draining();
+        let mut waiter = LockWaiter { service, name, lease, has_own_lease, value };
         // Use a separate task, so that the claim is removed even if the caller cancels while the
         // claim is being written.
         memory_budget::spawn(async move {
@@ -115,6 +117,7 @@ impl LockWaiter {
             let turn = tokio::select! {
                 turn = self.turn(&mut claim) => turn,
                 () = response.closed() => Err(Error::Canceled),
+                () = self.must_move() => return Err(Error::Draining),
                 never = self.renew() => match never {},
             };
             match turn {
@@ -134,7 +137,10 @@ impl LockWaiter {
     /// the client does not leave behind a key that it does not know about.
     async fn claim_surely(&self) -> Result<HeldLock, Error> {
         match self.claim().await {
-            Err(error) if is_unknown(&error) => self.with_retries(|| self.claim()).await,
+            Err(error) if is_unknown(&error) => tokio::select! {
+                outcome = self.with_retries(|| self.claim()) => outcome,
+                () = self.must_move() => Err(Error::Draining),
+            },
             outcome => outcome,
         }
     }
@@ -215,13 +221,23 @@ impl LockWaiter {
         }
     }
 
+    /// Waits until the client has to continue at another member. It may renew its lease there, and
+    /// would then get the lock without hearing of it. A waiter without a lease stays, because its
+    /// retry would queue behind its own key.
+    async fn must_move(&self) {
+        if self.has_own_lease {
+            return pending().await;
+        }
+        self.service.leader_loss().draining().await;
+    }
+
     /// Returns the state from a linearizable read.
     async fn read(&self) -> Result<Snapshot, Error> {
         Ok(self.service.read().await?.state)
     }
 
     /// Retries an idempotent request as long as it times out or fails for lack of a leader. The
-    /// waiter thus keeps its position in the lock's queue while there is no leader.
+    /// waiter thus keeps its position in the lock's queue during an election.
     async fn with_retries<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

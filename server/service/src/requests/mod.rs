@@ -2,5 +2,6 @@
 
 pub(crate) mod auth;
 pub(crate) mod concurrency;
+mod draining;
 pub(crate) mod leases;
 pub(crate) mod reads;

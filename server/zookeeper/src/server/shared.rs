@@ -28,6 +28,8 @@ const MANY_EFFECTS: usize = 4096;
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// The interval between checks for reads that wait for a stalled disk.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which a draining member checks whether it reaches a quorum.
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Server {
     pub(super) service: Service,
@@ -232,6 +234,22 @@ impl Server {
             () = drained => {}
             () = follow => {}
         }
+        self.close_all();
+    }
+
+    /// Closes all connections while the member drains, so that their clients move to other members.
+    /// They stay open if a quorum responds, as it does when only the disks stall (ADR 44).
+    pub(super) async fn drain(self: Arc<Self>) {
+        loop {
+            self.service.leader_loss().draining().await;
+            if self.service.reaches_quorum().await == Ok(false) {
+                self.close_all();
+            }
+            tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn close_all(&self) {
         let state = &mut *self.lock();
         state.peers.keys().for_each(|&id| state.processor.close(id));
         state.wake();

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
 use crate::eventually;
 use crate::grpc::framed;
 use crate::process::peak_resident_bytes;
@@ -258,7 +258,8 @@ async fn requests_behind_unread_responses_do_not_starve_other_clients() {
 #[tokio::test]
 #[ignore = "overload"]
 async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {
-    let mut cluster = Cluster::with_default_timeout().await;
+    let mut cluster =
+        Cluster::with_flags(3, &[DEFAULT_TIMEOUT, "--drain-without-leader=false"]).await;
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let member = &cluster.members[0];
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(4000).into();
@@ -323,7 +324,8 @@ async fn large_writes_of_one_client_do_not_starve_other_writes() {
 #[tokio::test]
 #[ignore = "overload"]
 async fn a_large_write_that_cannot_be_queued_is_refused_before_its_body_arrives() {
-    let mut cluster = Cluster::with_default_timeout().await;
+    let mut cluster =
+        Cluster::with_flags(3, &[DEFAULT_TIMEOUT, "--drain-without-leader=false"]).await;
     // Without a quorum no write completes, so the queue of writes fills up.
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let port = cluster.members[0].client_port;
