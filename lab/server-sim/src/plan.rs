@@ -99,6 +99,8 @@ kinds! {
         Placement,
         /// Followers always commit early. Otherwise they do so only while the links are slow.
         EarlyCommit,
+        /// Members without a leader keep their clients, as with `--drain-without-leader=false`.
+        NoDraining,
         /// Between some members, only one of the two can open connections.
         OneWayLinks,
         /// During and after the other faults, some members reach each other only through a third.
@@ -235,6 +237,8 @@ kinds! {
         BlackHole,
         /// Puts fill two thirds of each link, and one of the leader's links is cut.
         CutWhileBusy,
+        /// One member reaches no peer, but its clients reach it.
+        CutOff,
         /// A follower whose uplinks cannot carry the puts gets a priority.
         ThinFavourite,
         /// The leader is far from its followers, whose uplinks cannot carry the puts.
@@ -296,6 +300,7 @@ impl Feature {
                 20
             }
             Self::Learner
+            | Self::NoDraining
             | Self::RootPassword
             | Self::Resizes
             | Self::Placement
@@ -323,6 +328,7 @@ impl Feature {
             Self::PartialPartitions,
             Self::DifferingSnapshots,
             Self::EarlyCommit,
+            Self::NoDraining,
             Self::Placement,
             Self::DifferingKey,
             Self::DifferingRetention,

@@ -122,7 +122,12 @@ async fn bootstrap(
         cluster.note(Event::SingleMember);
     }
     // These are settings, which take effect with the first start.
-    for feature in [Feature::DifferingSnapshots, Feature::OneWayLinks, Feature::EarlyCommit] {
+    for feature in [
+        Feature::DifferingSnapshots,
+        Feature::OneWayLinks,
+        Feature::EarlyCommit,
+        Feature::NoDraining,
+    ] {
         cluster.uses(feature);
     }
     if plan.bootstrap == Bootstrap::WithSecondCluster {

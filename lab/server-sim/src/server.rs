@@ -419,6 +419,7 @@ impl Server {
                 .then(|| ROOT.parse().expect("a password")),
             watch_progress_notify_interval: Duration::from_secs(1),
             imitates_next_release: self.is_upgraded.get(),
+            drain_without_leader: !self.plan.has(Feature::NoDraining),
             peer_relay: !self.is_plain.get(),
             leader_placement: !self.is_plain.get(),
             early_commit: if self.is_plain.get() {

@@ -4,6 +4,7 @@
 //! without early commit, relays and leader placement. Some outages occur in the control too, so
 //! there are also absolute checks.
 
+mod cut_off;
 mod load;
 
 use std::rc::Rc;
@@ -38,8 +39,8 @@ struct Trial<'a> {
     bytes_per_s: u64,
     /// The time between the failures of two links.
     stagger: Duration,
-    /// The index of the server that gets a large put.
-    writer: usize,
+    /// The index of the server that gets a large put, or is cut off.
+    victim: usize,
 }
 
 /// Runs a trial of `kind` in a cluster that has no other faults of the network.
@@ -58,7 +59,7 @@ pub(crate) async fn check(cluster: &Cluster, kind: BadLinks) {
         followers,
         bytes_per_s: random.pick(&[62_500, 125_000]),
         stagger: Duration::from_millis(random.pick(&[0, 1500])),
-        writer: cluster.any_member(),
+        victim: cluster.any_member(),
     };
     cluster.note(Event::BadLinks(kind));
     let results = trial.run().await;
@@ -106,11 +107,17 @@ impl Trial<'_> {
                 warm_up: PLACEMENT_TIME,
                 ..usual
             },
+            BadLinks::CutOff => Load {
+                members: all_except(self.cluster.servers.get(self.victim)),
+                bytes_per_s: 100,
+                warm_up: PLACEMENT_TIME,
+                ..usual
+            },
             BadLinks::ThinFavourite | BadLinks::ThinNeighbours => {
                 Load { warm_up: PLACEMENT_TIME + RECOVERY_TIME, ..usual }
             }
             BadLinks::LargePut => {
-                let large_put = Some((self.writer, 8 * self.bytes_per_s));
+                let large_put = Some((self.victim, 8 * self.bytes_per_s));
                 Load { bytes_per_s: 100, large_put, ..usual }
             }
             BadLinks::Overload => {
@@ -140,6 +147,7 @@ impl Trial<'_> {
                 limit(&cluster.servers, self.bytes_per_s);
                 cluster.simulation.cut(&leader.machine, &followers[0].machine);
             }
+            BadLinks::CutOff => cut_off::isolate(cluster, &cluster.servers[self.victim]).await,
             BadLinks::ThinFavourite => {
                 limit(&followers[..1], thin_bytes_per_s);
                 set_priority(cluster, &followers[0], 10).await;

@@ -19,6 +19,7 @@ use tokio::task::{JoinHandle, spawn_local};
 pub(crate) use self::budgets::{check_released, resize_memory, scrape};
 pub(crate) use self::cache::run as keep_cache;
 pub(crate) use self::member_list::check_published;
+pub(crate) use self::watches::open as open_watch;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
 

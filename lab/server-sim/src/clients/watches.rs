@@ -70,7 +70,7 @@ impl Events {
 
 /// Opens a watch stream, and sends `request` on it. Returns the stream's request sender and its
 /// responses. The stream ends when the sender is dropped.
-pub(super) async fn open(
+pub(crate) async fn open(
     client: &Client,
     request: WatchCreateRequest,
 ) -> Result<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>), Status> {

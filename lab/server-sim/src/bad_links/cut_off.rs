@@ -1,0 +1,63 @@
+//! Checks that a member which is cut off sends its clients away, and that no other member does.
+
+use std::time::Duration;
+
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb::{RangeRequest, WatchCreateRequest};
+use tenure_workload::Client;
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::clients::open_watch;
+use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, error_of, get, put};
+use crate::plan::Feature;
+use crate::server::Server;
+
+/// The time in which a member must notice that it has no leader, and begin to drain.
+const DRAIN_TIME: Duration = Duration::from_secs(6);
+
+/// Cuts all links between `victim` and its peers, and checks what its clients see.
+pub(super) async fn isolate(cluster: &Cluster, victim: &Server) {
+    let other = (victim.index + 1) % cluster.servers.len();
+    let (_, other_end) = watch(cluster, other).await;
+    let (client, end) = watch(cluster, victim.index).await;
+    for peer in cluster.servers.iter().filter(|it| it.index != victim.index) {
+        cluster.simulation.cut(&victim.machine, &peer.machine);
+    }
+    let (end, other_end) = tokio::join!(timeout(DRAIN_TIME, end), timeout(DRAIN_TIME, other_end));
+    let require = |holds, what: String| cluster.report.require(holds, "clients-leave", || what);
+    require(other_end.is_err(), format!("a watch in the quorum ends with {other_end:?}"));
+    let error = end.ok().map(|status| status.as_ref().and_then(error_of));
+    let expected = (!cluster.uses(Feature::NoDraining)).then_some(ApiError::Draining);
+    require(
+        error == expected.map(Some),
+        format!("a watch at {} ends with {error:?}", victim.name()),
+    );
+
+    let request = RangeRequest { serializable: true, ..get("cut-off") };
+    let read = client.with_timeout(client.kv().range(request)).await;
+    require(read.is_ok(), format!("a serializable read gets {read:?}"));
+    let written = client.with_timeout(client.kv().put(put("cut-off", ""))).await;
+    let is_refused = written.as_ref().err().and_then(error_of) == Some(ApiError::NoLeader);
+    require(is_refused == expected.is_some(), format!("a put gets {written:?}"));
+}
+
+/// Opens a watch at a member. Returns the client, and a future of the error that ends the watch.
+async fn watch(cluster: &Cluster, member: usize) -> (Client, impl Future<Output = Option<Status>>) {
+    let open = cluster.retry(async |_| {
+        let client = cluster.dialer.root(member, TIMEOUT).await?;
+        let request = WatchCreateRequest { key: "cut-off".into(), ..Default::default() };
+        Some((open_watch(&client, request).await.ok()?, client))
+    });
+    let ((requests, mut responses), client) =
+        cluster.report.within(LIVENESS_BOUND, "service-resumes", "a watch", open).await;
+    let end = async move {
+        let _requests = requests;
+        loop {
+            if let Err(status) = responses.message().await.transpose()? {
+                return Some(status);
+            }
+        }
+    };
+    (client, end)
+}
