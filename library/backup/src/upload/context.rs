@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::future::pending;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tenure_raft::{ClusterTime, Entry, Index, RoleKind, Term};
@@ -51,25 +51,17 @@ pub(super) struct Context<M: StateMachine> {
     pub(super) archive: Archive,
     pub(super) member: Member<M>,
     pub(super) settings: Settings,
-    retries: Mutex<Retries>,
-}
-
-#[derive(Default)]
-struct Retries {
-    last_logged: Option<Instant>,
+    /// The time at which a failure was last logged.
+    last_logged: Mutex<Option<Instant>>,
 }
 
 impl<M: StateMachine> Context<M> {
     pub(super) fn new(archive: Archive, member: Member<M>, settings: Settings) -> Self {
-        Context { archive, member, settings, retries: Mutex::default() }
+        Context { archive, member, settings, last_logged: Mutex::default() }
     }
 
     pub(super) fn metrics(&self) -> &ArchiveMetrics {
         &self.member.metrics().archive
-    }
-
-    fn retries(&self) -> MutexGuard<'_, Retries> {
-        self.retries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     // ---- The member ---------------------------------------------------------------------------
@@ -151,8 +143,9 @@ impl<M: StateMachine> Context<M> {
     /// Counts a failure, logs it at most once per `LOG_INTERVAL`, and waits for the retry delay.
     pub(super) async fn failed(&self, action: &str, error: &(dyn Display + Sync)) {
         self.metrics().failures.inc();
-        if self.retries().last_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            self.retries().last_logged = Some(Instant::now());
+        let last_logged = || self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_logged().is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            *last_logged() = Some(Instant::now());
             tracing::warn!(%error, "continuous backup cannot {action}; retrying");
         }
         sleep(RETRY_DELAY).await;

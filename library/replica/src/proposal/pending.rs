@@ -178,7 +178,10 @@ impl PendingProposals {
     /// The number of the oldest unfinished attempt, if it was submitted to the leader of `term`.
     pub(crate) fn oldest_attempt_in(&self, term: Term) -> Option<u64> {
         let (&attempt, request) = self.attempts.first_key_value()?;
-        matches!(self.writes[request].stage, Stage::Proposed { term: proposed, .. } if proposed == term).then_some(attempt)
+        let Stage::Proposed { term: proposed, .. } = self.writes[request].stage else {
+            return None;
+        };
+        (proposed == term).then_some(attempt)
     }
 
     /// The deadline of the oldest pending write.

@@ -200,7 +200,8 @@ impl<M: StateMachine> Replica<M> {
             PlacementMessage::Probe { .. } | PlacementMessage::Reply { .. } => 0,
         };
         self.requests.on_remote_wait(&self.shared, wait_us);
-        let oldest_forward = self.requests.oldest_attempt_in(term).filter(|_| is_from_leader);
+        let oldest_forward =
+            if is_from_leader { self.requests.oldest_attempt_in(term) } else { None };
         self.placement.on_message(&mut self.shared, from, message, oldest_forward);
     }
 
