@@ -27,8 +27,12 @@ impl Placement {
             Impediment::LacksState(source) => Some(source),
             // Serving all voters comes first. The two reasons would otherwise alternate.
             Impediment::CannotBackUp(_) if self.is_needed_for_connectivity(node) => None,
-            Impediment::CannotBackUp(_) | Impediment::CannotApply(_) => {
-                next_voter(node).or_else(|| node.best_successor(shared.now))
+            // A working cluster is not handed to a member that could not replicate.
+            Impediment::CannotBackUp(_) => {
+                next_voter(node, |id| !self.policy.has_failed(shared.now, id))
+            }
+            Impediment::CannotApply(_) => {
+                next_voter(node, |_| true).or_else(|| node.best_successor(shared.now))
             }
         };
         let Some(target) = target else { return false };
@@ -67,13 +71,13 @@ fn retry_timeouts(impediment: Impediment) -> u64 {
     }
 }
 
-/// Returns the next caught-up voter after this member, in the cyclic order of ids.
+/// Returns the next eligible, caught-up voter after this member, in the cyclic order of ids.
 ///
 /// If the target were the most up-to-date voter, two impeded members could pass leadership back and
 /// forth. With this order, leadership eventually reaches a member that is not impeded.
-fn next_voter(node: &Node) -> Option<NodeId> {
+fn next_voter(node: &Node, is_eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     let own = node.id();
     let configuration = node.configuration();
     let others = configuration.members().filter(|&id| id != own && configuration.is_voter(id));
-    others.filter(|&id| node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
+    others.filter(|&id| node.is_caught_up(id) && is_eligible(id)).min_by_key(|&id| (id < own, id))
 }

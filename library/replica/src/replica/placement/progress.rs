@@ -87,6 +87,7 @@ impl Placement {
         if delay_us > timeout_us / 2 {
             self.monitor.speed_up(shared.now);
         }
+        self.missing_forwards.retain(|&id, _| self.monitor.report_of(id).is_some());
         if let Some(successor) = self.successor_if_stalled(shared) {
             self.record_failure(shared, successor, TransferReason::Stalled);
             self.begin_transfer(shared);
