@@ -116,6 +116,8 @@ pub trait AnyReplica: Any {
     fn on_time(&mut self, now: Time);
     /// Handles a message from the peer `from`. See [`Replica::on_peer`].
     fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage);
+    /// Reports that a part of a message has arrived. See [`Replica::on_receiving`].
+    fn on_receiving(&mut self, now: Time, peer: NodeId);
     /// Reports that the connection to `peer` has broken. See [`Replica::on_unreachable`].
     fn on_unreachable(&mut self, now: Time, peer: NodeId);
     /// Reports that `message` was not sent, and never will be. See [`Replica::on_not_sent`].
@@ -346,6 +348,10 @@ impl<M: StateMachine> AnyReplica for Hosted<M> {
 
     fn on_unreachable(&mut self, now: Time, peer: NodeId) {
         self.replica.on_unreachable(now, peer);
+    }
+
+    fn on_receiving(&mut self, now: Time, peer: NodeId) {
+        self.replica.on_receiving(now, peer);
     }
 
     fn on_not_sent(&mut self, now: Time, message: PeerMessage) {

@@ -9,12 +9,16 @@
 //!
 //! Relays are modelled by their effect: some time after a cut, messages pass again, with the delay
 //! of a second link. When the cut ends, direct messages may overtake them.
+//!
+//! A fault can give a link a bottleneck, in which all its messages queue, including relayed ones.
 
+mod bottleneck;
 mod cut;
 
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{Lane, LaneBounds, PeerMessage};
 
+use self::bottleneck::Bottleneck;
 pub(crate) use self::cut::Cut;
 use crate::plan::{Disturbance, NetworkPlan};
 use crate::random::{CERTAIN_PPM, Random};
@@ -95,6 +99,7 @@ pub struct Network {
     /// For each ordered pair of machines whose link is cut, the time at which that began.
     cut_since_us: Vec<u64>,
     disturbances: Vec<Option<Disturbance>>,
+    bottlenecks: Vec<Bottleneck>,
     /// The additional delay of the links of each machine, in microseconds.
     machine_delays_us: Vec<u64>,
     /// The latest arrival time of any message. Latency probes never pause, so they count only
@@ -116,6 +121,7 @@ impl Network {
             cuts: vec![0; count],
             cut_since_us: vec![0; count],
             disturbances: vec![None; count],
+            bottlenecks: vec![Bottleneck::default(); count],
             machine_delays_us: vec![0; members],
             last_arrival_us: 0,
         }
@@ -187,12 +193,12 @@ impl Network {
         self.at(way).is_busy
     }
 
-    /// Transmits the next message, if one is queued.
+    /// Transmits the next message, if one is queued, directly or through the machine `relay`.
     pub(crate) fn depart(
         &mut self,
         now_us: u64,
         way: LaneId,
-        is_relayed: bool,
+        relay: Option<usize>,
     ) -> Option<Departure> {
         let link = self.at(way);
         link.is_busy = false;
@@ -200,13 +206,16 @@ impl Network {
         let message = link.lane.pop()?;
         link.is_busy = true;
         let wire_us = if way.is_bulk { self.wire_us(&message) } else { 0 };
-        let next_us = now_us + wire_us;
+        let passed_us = self.pass_bottlenecks(now_us, way, relay, message.size_bytes());
+        let left_us = (now_us + wire_us).max(passed_us.unwrap_or(now_us));
+        let next_us = if way.is_bulk { left_us } else { now_us };
+        let is_relayed = relay.is_some();
         let is_cut = self.is_cut(way.from, way.to) && !is_relayed;
-        let delivery = if is_cut || self.random.chance(self.plan.loss_ppm) {
+        let delivery = if is_cut || passed_us.is_none() || self.random.chance(self.plan.loss_ppm) {
             Delivery::Lost
         } else {
             let detour_us = if is_relayed { self.plan.round_trip_us() / 2 } else { 0 };
-            let at_us = self.arrival_us(way, next_us) + detour_us;
+            let at_us = self.arrival_us(way, left_us) + detour_us;
             // A probe with a long delay holds up the messages behind it on an ordered link.
             if !matches!(message, PeerMessage::Placement(_)) || self.plan.tail_ppm > 0 {
                 self.last_arrival_us = self.last_arrival_us.max(at_us);
@@ -216,6 +225,27 @@ impl Network {
             Delivery::Arrives { at_us, again_at_us }
         };
         Some(Departure { from, to, message, delivery: self.disturbed(way, delivery), next_us })
+    }
+
+    /// Returns the time at which a message has passed its bottlenecks, or `None` if it is lost.
+    fn pass_bottlenecks(
+        &mut self,
+        now_us: u64,
+        way: LaneId,
+        relay: Option<usize>,
+        bytes: usize,
+    ) -> Option<u64> {
+        let mut pass = |from, to| self.bottleneck(from, to).pass(now_us, bytes, way.is_bulk);
+        match relay {
+            // A relay forwards packets, and does not wait for the whole message.
+            Some(relay) => Some(pass(way.from, relay)?.max(pass(relay, way.to)?)),
+            None => pass(way.from, way.to),
+        }
+    }
+
+    pub(crate) fn bottleneck(&mut self, from: usize, to: usize) -> &mut Bottleneck {
+        let link = self.link(from, to);
+        &mut self.bottlenecks[link]
     }
 
     /// Makes a link lose, delay, duplicate or reorder messages, or with `None` ends that fault.
@@ -369,7 +399,7 @@ mod tests {
         let ends = [1, 2].map(|number| NodeId::new(number).unwrap());
         let way = LaneId { from, to, is_bulk: false };
         assert_eq!(network.push(now_us, way, ends.into(), heartbeat()), None);
-        network.depart(now_us, way, false).expect("a message waits").delivery
+        network.depart(now_us, way, None).expect("a message waits").delivery
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub enum Disturbance {
     Reorders,
 }
 
-/// A lasting fault that makes a machine slow, but not slow enough to cause an election.
+/// A lasting fault that makes a machine slow, while its heartbeats still arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Slowdown {
     /// Each message from or to the machine takes a twentieth of the election timeout longer.
@@ -68,11 +68,24 @@ pub enum Slowdown {
     Disk,
     /// The process runs for a tenth of the time, ten times per election timeout.
     Cpu,
+    /// Each link from the machine carries 20 kB per election timeout.
+    Uplinks,
+    /// The machine's links have an MTU black hole, in both directions.
+    BlackHole {
+        /// The size above which messages with entries or snapshots are lost, in bytes.
+        max_bytes: usize,
+    },
 }
 
 impl Slowdown {
-    /// All kinds of slowdown.
-    pub const ALL: [Slowdown; 3] = [Slowdown::Links, Slowdown::Disk, Slowdown::Cpu];
+    /// The slowdowns that even small messages show.
+    pub const OF_LATENCY: [Slowdown; 3] = [Slowdown::Links, Slowdown::Disk, Slowdown::Cpu];
+    /// The slowdowns that only replication shows.
+    pub const OF_BANDWIDTH: [Slowdown; 3] = [
+        Slowdown::Uplinks,
+        Slowdown::BlackHole { max_bytes: 0 },
+        Slowdown::BlackHole { max_bytes: 300 },
+    ];
 }
 
 /// The network's properties.

@@ -29,6 +29,8 @@ enum Stage {
     SlowChosen,
     /// The favourite recovers, and an operator makes another member the leader.
     OtherChosen,
+    /// The leader, now the favourite, reaches nobody with its entries, and must be replaced.
+    BlackHole,
 }
 
 /// The progress of the test of leader placement.
@@ -94,7 +96,8 @@ impl PlacementTest {
             return None;
         }
         // Disks are measured only while they are written to.
-        healing::send_probes(world, &voters(world)[..1]);
+        let writer = if self.stage == Stage::BlackHole { self.favourite } else { voters(world)[0] };
+        healing::send_probes(world, &[writer]);
         Some(world.workload.plan.cluster.replica.raft.election_timeout_us / 2)
     }
 
@@ -110,7 +113,7 @@ impl PlacementTest {
         self.check(world, leader, now.automatic_transfers - before.automatic_transfers);
 
         let follower = voters(world).into_iter().find(|&voter| voter != leader)?;
-        let slowdown = Slowdown::ALL[(world.workload.plan.cluster.seed % 3) as usize];
+        let slowdown = Slowdown::OF_LATENCY[(world.workload.plan.cluster.seed % 3) as usize];
         self.stage = match self.stage {
             Stage::WarmUp => {
                 self.favourite = follower;
@@ -136,7 +139,12 @@ impl PlacementTest {
                 world.hand_over(leader, Some(world.members[follower].id));
                 Stage::OtherChosen
             }
-            Stage::OtherChosen => return None,
+            Stage::OtherChosen => {
+                self.favourite = leader;
+                world.slow_down(leader, Some(Slowdown::BlackHole { max_bytes: 0 }));
+                Stage::BlackHole
+            }
+            Stage::BlackHole => return None,
         };
         Some(())
     }
@@ -148,7 +156,7 @@ impl PlacementTest {
             // A transfer for an earlier priority may just have been due.
             Stage::Priority => (favourite_leads, 2),
             // The first successor may not have the highest of the remaining priorities.
-            Stage::FavouriteSlow => (!favourite_leads, 2),
+            Stage::FavouriteSlow | Stage::BlackHole => (!favourite_leads, 2),
             Stage::AllSlow | Stage::SlowChosen | Stage::OtherChosen => (true, 0),
         };
         let stage_us = STEPS * world.workload.plan.cluster.replica.raft.election_timeout_us / 2;

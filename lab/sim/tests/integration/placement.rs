@@ -7,7 +7,7 @@ use crate::recorded::{replay, seeds};
 
 /// The three seeds have slow links, a slow disk and a lack of CPU time.
 #[test]
-fn leadership_moves_once_for_a_priority_and_once_from_a_slow_member() {
+fn leadership_moves_once_each_for_a_priority_a_slow_member_and_a_black_hole() {
     let reports = replay(seeds(&[3, 4, 5], 1..301), &[Mark::Slowed], |seed| {
         let mut plan = Plan::typical(seed);
         plan.faults_us = 1_000_000;
@@ -15,6 +15,7 @@ fn leadership_moves_once_for_a_priority_and_once_from_a_slow_member() {
         plan
     });
     for report in reports {
-        assert_eq!(report.coverage.count(Mark::AutomaticTransfer), 2);
+        // The successor of the stalled leader may pass leadership on to the member with a priority.
+        assert!((3..=4).contains(&report.coverage.count(Mark::AutomaticTransfer)));
     }
 }

@@ -63,6 +63,8 @@ pub(crate) enum Input {
     ApplyDone,
     /// The thread that measures the scheduling delay wakes up, which was due at `due_us`.
     WakeUp { due_us: u64 },
+    /// A part of a large message from this peer has arrived.
+    Receiving(NodeId),
     /// The connection to this peer is reported as broken, whether or not the peer is alive.
     Unreachable(NodeId),
 }

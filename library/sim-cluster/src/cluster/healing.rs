@@ -6,7 +6,7 @@ use tenure_disk::Crash;
 use super::{Cluster, Workload};
 use crate::network::Cut;
 use crate::observation::{DiskPart, Observation};
-use crate::plan::FaultPlan;
+use crate::plan::{FaultPlan, Slowdown};
 use crate::random::CERTAIN_PPM;
 
 /// The case of the random `match` in `degrade_others` that cuts some of the links between the
@@ -87,6 +87,16 @@ impl<W: Workload> Cluster<W> {
     fn end_faults(&mut self) {
         self.nemesis.is_over = true;
         self.network.calm_down();
+        // As in plain Raft, a leader that replicates slowly may stay, and clients then time out.
+        for member in 0..self.members.len() {
+            if self.members[member]
+                .faults
+                .slowdown
+                .is_some_and(|it| Slowdown::OF_BANDWIDTH.contains(&it))
+            {
+                self.slow_down(member, None);
+            }
+        }
         self.plan.disks.stall_ppm = 0;
         self.plan.disks.misread_ppm = 0;
     }

@@ -44,6 +44,7 @@ impl<W: Workload> Cluster<W> {
             Input::CheckpointDone => process.replica.finish_checkpoint_job(now),
             Input::ApplyDone => process.replica.finish_apply_job(now),
             Input::WakeUp { due_us } => process.replica.on_scheduling_delay(self.now_us - due_us),
+            Input::Receiving(peer) => process.replica.on_receiving(now, peer),
             Input::Unreachable(peer) => {
                 process.replica.on_unreachable(now, peer);
                 process.heard_leader.take_if(|(leader, _)| *leader == peer);

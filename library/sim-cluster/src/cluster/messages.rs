@@ -3,7 +3,7 @@
 use tenure_raft::{Message, NodeId};
 use tenure_replica::PeerMessage;
 
-use super::event::Event;
+use super::event::{Event, Input};
 use super::member::machine_of;
 use super::{Cluster, Workload};
 use crate::hosted::AnyReplica;
@@ -108,7 +108,7 @@ impl<W: Workload> Cluster<W> {
     /// messages are scheduled for when it has finished.
     pub(super) fn depart(&mut self, way: LaneId) {
         let relay = self.relay(way.from, way.to);
-        while let Some(departure) = self.network.depart(self.now_us, way, relay.is_some()) {
+        while let Some(departure) = self.network.depart(self.now_us, way, relay.map(machine_of)) {
             let Departure { from, to, message, delivery, next_us } = departure;
             if self.plan.faults.replay_us.is_some() {
                 self.archive.keep(from, to, &message);
@@ -130,6 +130,7 @@ impl<W: Workload> Cluster<W> {
                             Event::Arrival { from, to, message: message.clone() },
                         );
                     }
+                    self.deliver_parts(from, way.to, at_us, next_us - self.now_us);
                     self.queue.add(at_us, Event::Arrival { from, to, message });
                 }
                 Delivery::Lost => {
@@ -140,6 +141,17 @@ impl<W: Workload> Cluster<W> {
                 self.queue.add(next_us, Event::Wire(way));
                 return;
             }
+        }
+    }
+
+    /// Tells `member` once per heartbeat interval that a message is arriving, as the runtime does.
+    /// The message takes `wire_us` to transmit, and is complete at `at_us`.
+    fn deliver_parts(&mut self, from: NodeId, member: usize, at_us: u64, wire_us: u64) {
+        let interval_us = self.plan.replica.raft.heartbeat_interval_us;
+        let generation = self.members[member].generation;
+        for part in 1..=wire_us / interval_us {
+            let event = Event::To { member, generation, input: Input::Receiving(from) };
+            self.queue.add(at_us - part * interval_us, event);
         }
     }
 

@@ -8,6 +8,9 @@ use crate::cluster::{Cluster, Workload};
 use crate::observation::Fault;
 use crate::plan::Slowdown;
 
+/// The bandwidth of a thin link, in bytes per election timeout.
+const THIN_LINK_BYTES: u64 = 20_000;
+
 impl<W: Workload> Cluster<W> {
     /// Makes a machine slow, also across restarts, or with `None` ends that fault.
     pub fn slow_down(&mut self, member: usize, how: Option<Slowdown>) {
@@ -24,7 +27,24 @@ impl<W: Workload> Cluster<W> {
         }
         let delay_us = if how == Some(Slowdown::Links) { timeout_us / 20 } else { 0 };
         self.network.set_machine_delay(member, delay_us);
+        for peer in 0..self.members.len() {
+            self.limit_link(member, peer);
+            self.limit_link(peer, member);
+        }
         self.show_fault(self.members[member].id, Fault::Slowed(how));
+    }
+
+    /// Sets the limits of a link from the slowdowns at its two ends.
+    fn limit_link(&mut self, from: usize, to: usize) {
+        let ends = [from, to].map(|at| self.members[at].faults.slowdown);
+        let thin_bytes_per_s =
+            THIN_LINK_BYTES * 1_000_000 / self.plan.replica.raft.election_timeout_us;
+        let max_bytes = |end| {
+            if let Some(Slowdown::BlackHole { max_bytes }) = end { Some(max_bytes) } else { None }
+        };
+        let link = self.network.bottleneck(from, to);
+        link.bytes_per_s = (ends[0] == Some(Slowdown::Uplinks)).then_some(thin_bytes_per_s);
+        link.max_bytes = ends.into_iter().filter_map(max_bytes).min();
     }
 
     /// Pauses a process that is short of CPU time for most of the next period.
@@ -40,7 +60,8 @@ impl<W: Workload> Cluster<W> {
 
     pub(crate) fn toggle_slowdown(&mut self, leader: Option<usize>) {
         let member = self.nemesis.victim(leader);
-        let how = self.nemesis.random.pick(&Slowdown::ALL);
+        let how =
+            self.nemesis.random.pick(&[Slowdown::OF_LATENCY, Slowdown::OF_BANDWIDTH].concat());
         self.slow_down(member, self.members[member].faults.slowdown.is_none().then_some(how));
     }
 
