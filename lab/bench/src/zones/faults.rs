@@ -22,6 +22,8 @@ use crate::timer::Timer;
 pub(super) const DELAY: Duration = Duration::from_millis(1);
 /// The one-way delay of a slow link.
 const SLOW_DELAY: Duration = Duration::from_millis(50);
+/// The bandwidth of a thin link, which the default clients fill.
+const THIN_BYTES_PER_S: u32 = 50_000;
 /// The time for which a throttled process runs in each period.
 const RUNNING: Duration = Duration::from_millis(10);
 /// The time for which it is stopped.
@@ -41,6 +43,11 @@ pub(super) enum Fault {
     /// The leader is isolated, and the other followers reach only the first one, whose log is
     /// behind. So the only member that reaches a quorum cannot win an election.
     Star,
+    /// All links are thin from the start, and the last follower and the leader cannot reach each
+    /// other. Only the first follower has clients.
+    ThinCut,
+    /// The followers' uplinks are thin from the start, and the leader's links become slow.
+    ThinFollowers,
 }
 
 impl Fault {
@@ -52,6 +59,8 @@ impl Fault {
             Fault::SlowFsync => "the leader's fsync takes 200 ms",
             Fault::CutLink => "at a follower that is cut off from the leader",
             Fault::Star => "5 members, a star around an outdated follower",
+            Fault::ThinCut => "400 kbit/s, the other follower's link is cut",
+            Fault::ThinFollowers => "400 kbit/s from followers, leader 50 ms away",
         }
     }
 
@@ -62,11 +71,14 @@ impl Fault {
         match self {
             Fault::None => {}
             Fault::SlowCpu => return throttle(&cluster.processes[leader]).await,
-            Fault::SlowLinks => network.set_all(leader, Link::Delayed(SLOW_DELAY)),
+            Fault::SlowLinks | Fault::ThinFollowers => {
+                network.set_all(leader, Link::Delayed(SLOW_DELAY));
+            }
             Fault::SlowFsync => {
                 cluster.slow_sync.as_ref().expect("the members are wrapped").slow_down(leader)?;
             }
             Fault::CutLink => network.set(leader, followers[0], Link::Cut),
+            Fault::ThinCut => network.set(leader, followers[1], Link::Cut),
             Fault::Star => {
                 network.set_all(leader, Link::Cut);
                 for &follower in &followers[1..] {
@@ -149,7 +161,13 @@ async fn baseline(cluster: &Cluster, plan: &Plan) -> Result<(usize, Writers, Vec
         let leader = cluster.leader().await?;
         let followers = cluster.followers(leader).into_iter();
         let mut endpoints: Vec<_> = followers.map(|at| cluster.endpoints[at].clone()).collect();
-        if plan.fault == Fault::CutLink {
+        if plan.fault == Fault::ThinCut {
+            cluster.network.throttle([leader], THIN_BYTES_PER_S);
+        }
+        if matches!(plan.fault, Fault::ThinCut | Fault::ThinFollowers) {
+            cluster.network.throttle(cluster.followers(leader), THIN_BYTES_PER_S);
+        }
+        if matches!(plan.fault, Fault::CutLink | Fault::ThinCut) {
             endpoints.truncate(1);
         }
         let writers = Writers::start(&endpoints, plan.clients, Duration::ZERO);

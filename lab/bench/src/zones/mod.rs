@@ -52,6 +52,10 @@ enum Scenario {
     CutLink,
     /// The leader of five is isolated, and three members reach only the fourth, whose log is behind
     Star,
+    /// All links carry 400 kbit/s, and a follower without clients is cut off from the leader
+    ThinCut,
+    /// The followers' uplinks carry 400 kbit/s, and the leader's links take 50 ms instead of 1
+    ThinFollowers,
 }
 
 impl Scenario {
@@ -66,6 +70,8 @@ impl Scenario {
             Scenario::SlowFsync => (3, Some(Fault::SlowFsync)),
             Scenario::CutLink => (3, Some(Fault::CutLink)),
             Scenario::Star => (5, Some(Fault::Star)),
+            Scenario::ThinCut => (3, Some(Fault::ThinCut)),
+            Scenario::ThinFollowers => (3, Some(Fault::ThinFollowers)),
         }
     }
 }

@@ -1,13 +1,13 @@
-//! The network between the members: TCP proxies that delay or cut the link between any two members.
-//! They never interpret the bytes, and run on their own thread, so that the clients do not add to
-//! the delay.
+//! The network between the members: TCP proxies that delay, throttle or cut the link between any
+//! two members. They never interpret the bytes, and run on their own thread, so that the clients do
+//! not add to the delay.
 //!
 //! The kernel completes TCP's handshake and acknowledges data on behalf of a proxy, even on a cut
 //! link. So a member notices a cut only by its own timeouts, and not by TCP's.
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,10 @@ use crate::timer::Timer;
 const CHUNK_BYTES: usize = 16 << 10;
 /// Maximum number of chunks in flight in one direction of a connection.
 const MAX_CHUNKS: usize = 4096;
+/// Maximum size of one read on a throttled link, so that its connections take turns.
+const PACKET_BYTES: usize = 1460;
+/// The queueing delay that one connection may cause on a throttled link.
+const MAX_QUEUE_DELAY: Duration = Duration::from_millis(50);
 /// The number of attempts to connect to a member.
 const DIAL_ATTEMPTS: u32 = 50;
 /// The pause after a failure to connect or to accept.
@@ -36,6 +40,23 @@ pub(super) enum Link {
     /// Nothing arrives, not even the end of a connection. The connections that have lost something
     /// are closed when the link is repaired.
     Cut,
+}
+
+/// The bandwidth limit of one direction of a link, which all its connections share.
+struct Throttle {
+    bytes_per_s: u32,
+    /// The time at which the queue will be empty.
+    free_at: Mutex<Instant>,
+}
+
+impl Throttle {
+    /// Queues `bytes`, and returns the time until the last of them has passed.
+    fn enqueue(&self, bytes: usize) -> Duration {
+        let now = Instant::now();
+        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        *free_at = now.max(*free_at) + Duration::from_secs(bytes as u64) / self.bytes_per_s;
+        *free_at - now
+    }
 }
 
 /// The addresses of one proxy.
@@ -58,6 +79,8 @@ pub(super) struct Network {
 struct Shared {
     /// The links, indexed by the dialing and then the accepting member.
     links: Vec<Vec<watch::Sender<Link>>>,
+    /// The bandwidth limits, indexed by the sending and then the receiving member.
+    throttles: Vec<Vec<OnceLock<Throttle>>>,
     pids: OnceLock<Vec<u32>>,
 }
 
@@ -66,7 +89,9 @@ impl Network {
     pub(super) fn start(members: usize, routes: &[Route], delay: Duration) -> io::Result<Network> {
         let row = |_| (0..members).map(|_| watch::Sender::new(Link::Delayed(delay))).collect();
         let links = (0..members).map(row).collect();
-        let shared = Arc::new(Shared { links, pids: OnceLock::new() });
+        let throttles =
+            (0..members).map(|_| (0..members).map(|_| OnceLock::new()).collect()).collect();
+        let shared = Arc::new(Shared { links, throttles, pids: OnceLock::new() });
         let listeners = routes.iter().map(|route| listen(route.listen));
         let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -87,6 +112,13 @@ impl Network {
     pub(super) fn set(&self, one: usize, other: usize, link: Link) {
         self.shared.links[one][other].send_replace(link);
         self.shared.links[other][one].send_replace(link);
+    }
+
+    /// Limits the bandwidth of each link from each of `members`, for the life of the network.
+    pub(super) fn throttle(&self, members: impl IntoIterator<Item = usize>, bytes_per_s: u32) {
+        for throttle in members.into_iter().flat_map(|from| &self.shared.throttles[from]) {
+            throttle.get_or_init(|| Throttle { bytes_per_s, free_at: Instant::now().into() });
+        }
     }
 
     /// Sets the state of the links between `member` and all others.
@@ -153,7 +185,10 @@ async fn proxy(
     outbound.set_nodelay(true)?;
     let (from_dialer, to_dialer) = inbound.split();
     let (from_target, to_target) = outbound.split();
-    tokio::try_join!(pump(from_dialer, to_target, link), pump(from_target, to_dialer, link))?;
+    tokio::try_join!(
+        pump(from_dialer, to_target, link, &shared.throttles[from][route.to]),
+        pump(from_target, to_dialer, link, &shared.throttles[route.to][from])
+    )?;
     Ok(())
 }
 
@@ -184,15 +219,21 @@ async fn pump(
     mut reader: ReadHalf<'_>,
     mut writer: WriteHalf<'_>,
     link: &watch::Sender<Link>,
+    throttle: &OnceLock<Throttle>,
 ) -> io::Result<()> {
     let (queue, mut in_flight) = mpsc::channel(MAX_CHUNKS);
     let receive = async move {
         let mut buffer = vec![0; CHUNK_BYTES];
         loop {
-            let count = reader.read(&mut buffer).await.unwrap_or(0);
-            let arrival = enter(link).await?;
+            let max_bytes = throttle.get().map_or(CHUNK_BYTES, |_| PACKET_BYTES);
+            let count = reader.read(&mut buffer[..max_bytes]).await.unwrap_or(0);
+            let queued = throttle.get().map_or(Duration::ZERO, |it| it.enqueue(count));
+            let arrival = enter(link).await? + queued;
             if queue.send((arrival, buffer[..count].to_vec())).await.is_err() || count == 0 {
                 return Ok(());
+            }
+            if let Some(excess) = queued.checked_sub(MAX_QUEUE_DELAY) {
+                tokio::time::sleep(excess).await;
             }
         }
     };
@@ -237,6 +278,17 @@ mod tests {
         accepted.write_u8(2).await?;
         assert_eq!(dialed.read_u8().await?, 2);
         assert!(began.elapsed() >= 2 * DELAY);
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_throttled_link_takes_time_for_each_byte() -> io::Result<()> {
+        let (network, mut dialed, mut accepted) = connected().await?;
+        network.throttle([1], 20_000);
+        let began = Instant::now();
+        dialed.write_all(&[0; 4000]).await?;
+        accepted.read_exact(&mut [0; 4000]).await?;
+        assert!(began.elapsed() >= DELAY + Duration::from_millis(200));
         Ok(())
     }
 
