@@ -48,6 +48,10 @@ func main() {
 		checkExpiry()
 		return
 	}
+	if os.Getenv("CUT_OFF") != "" {
+		checkCutOff()
+		return
+	}
 	checkKeys()
 	changes := checkWatches()
 	checkLeases()
@@ -348,4 +352,33 @@ func checkExpiry() {
 	check(err)
 	expect(leased.Count == 1, "a lease that was kept alive has ended")
 	fmt.Println("a watch and a lease through expiry, restarts and a new role: passed")
+}
+
+// checkCutOff checks that writes and a watch continue while each member in turn is cut off.
+// No write may fail, and a session must survive.
+func checkCutOff() {
+	session, err := concurrency.NewSession(client, concurrency.WithTTL(3*ttl))
+	check(err)
+	responses := client.Watch(ctx, "cut/", clientv3.WithPrefix())
+	expectEvent := func(key string) {
+		response := <-responses
+		expect(len(response.Events) == 1 && string(response.Events[0].Kv.Key) == key, "%v: %v", response, response.Err())
+	}
+	var longest time.Duration
+	for number := range 150 {
+		if number%50 == 0 {
+			killLeader()
+			expectEvent("cut/first")
+		}
+		key := fmt.Sprint("cut/", number)
+		began := time.Now()
+		_, err := client.Put(ctx, key, "")
+		check(err)
+		longest = max(longest, time.Since(began))
+		expectEvent(key)
+		time.Sleep(100 * time.Millisecond)
+	}
+	check(session.Ctx().Err())
+	expect(longest < 3*time.Second, "a put took %v", longest)
+	fmt.Printf("150 puts without an error, the longest of %d ms, a watch and a session: passed\n", longest.Milliseconds())
 }

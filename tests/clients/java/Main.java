@@ -69,6 +69,10 @@ public class Main {
                 checkExpiry();
                 System.exit(0);
             }
+            if (System.getenv("CUT_OFF") != null) {
+                checkCutOff();
+                System.exit(0);
+            }
             checkKeys();
             int changes = checkWatches();
             checkLeases();
@@ -373,6 +377,25 @@ public class Main {
         Thread.sleep((TTL + 1) * 1000);
         expect(retry(() -> keys.get(bytes("expiry/leased"))).getCount() == 1, "a lease that was kept alive has ended");
         System.out.println("a watch and a lease through expiry, restarts and a new role: passed");
+    }
+
+    /** Checks that writes and a watch continue while each member in turn is cut off. */
+    static void checkCutOff() throws Exception {
+        var events = watch(client, "cut/");
+        long longest = 0;
+        for (int number = 0; number < 150; number++) {
+            if (number % 50 == 0) {
+                killLeader();
+                expect(next(events).getKeyValue().getKey().equals(bytes("cut/first")), number);
+            }
+            long began = System.currentTimeMillis();
+            client.getKVClient().put(bytes("cut/" + number), ByteSequence.EMPTY).get();
+            longest = Math.max(longest, System.currentTimeMillis() - began);
+            expect(next(events).getKeyValue().getKey().equals(bytes("cut/" + number)), number);
+            Thread.sleep(100);
+        }
+        expect(longest < 3000, "a put took " + longest + " ms");
+        System.out.printf("150 puts without an error, the longest of %d ms, and a watch: passed%n", longest);
     }
 
     /**

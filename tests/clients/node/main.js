@@ -269,6 +269,34 @@ async function checkExpiry() {
   process.exit();
 }
 
+// Checks that writes and a watch continue while each member in turn is cut off.
+async function checkCutOff() {
+  const puts = on(await client.watch().prefix('cut/').create(), 'put');
+  const expectEvent = async (key) => assert.equal((await puts.next()).value[0].key.toString(), key);
+  let attempts = 0;
+  let longest = 0;
+  for (let number = 0; number < 150; number++) {
+    if (number % 50 === 0) {
+      await killLeader();
+      await expectEvent('cut/first');
+    }
+    const began = Date.now();
+    await retry(() => {
+      attempts += 1;
+      return client.put(`cut/${number}`).value('');
+    });
+    longest = Math.max(longest, Date.now() - began);
+    await expectEvent(`cut/${number}`);
+    await new Promise((resolve) => setTimeout(resolve, 100));
+  }
+  assert(longest < 3000, `a put took ${longest} ms`);
+  console.log(`150 puts in ${attempts} attempts, the longest of ${longest} ms, and a watch: passed`);
+  process.exit();
+}
+
+if (process.env.CUT_OFF) {
+  await checkCutOff();
+}
 if (process.env.SUITE_EXPIRY) {
   await checkExpiry();
 }

@@ -30,11 +30,11 @@ def secure_channel(target, options):
     return grpc.aio.secure_channel(target, credentials, [*options, ('grpc.ssl_target_name_override', '127.0.0.1')])
 
 
-def connect(*endpoints):
+def connect(*endpoints, policy='round_robin'):
     # aetcd takes only one host and port, but passes them on to gRPC, which accepts a list of
     # addresses.
     host, port = ('ipv4:' + ','.join(endpoints)).rsplit(':', 1)
-    options = {'grpc.lb_policy_name': 'round_robin'}
+    options = {'grpc.lb_policy_name': policy}
     user = {'username': os.environ['SUITE_USER'], 'password': os.environ['SUITE_PASSWORD']} if CA else {}
     return aetcd.Client(host, int(port), options=options, **user)
 
@@ -293,7 +293,40 @@ async def check_expiry():
     os._exit(0)
 
 
+async def check_cut_off(client):
+    """Checks that writes and a watch continue while each member in turn is cut off."""
+    keys = asyncio.Queue()
+    attempts = longest = 0
+
+    async def watch():
+        async for event in events_of(client, b'cut/', 1):
+            keys.put_nowait(event.kv.key)
+
+    async def put(key):
+        nonlocal attempts
+        attempts += 1
+        await client.put(key, b'')
+
+    watching = asyncio.create_task(watch())
+    for number in range(150):
+        if number % 50 == 0:
+            await kill_leader()
+            assert await keys.get() == b'cut/first'
+        began = time.monotonic()
+        await retry(put, b'cut/%d' % number)
+        longest = max(longest, time.monotonic() - began)
+        assert await keys.get() == b'cut/%d' % number
+        await asyncio.sleep(0.1)
+    assert longest < 3 and not watching.done(), longest
+    print(f'150 puts in {attempts} attempts, the longest of {1000 * longest:.0f} ms, and a watch: passed', flush=True)
+    os._exit(0)
+
+
 async def main():
+    if 'CUT_OFF' in os.environ:
+        # The other languages cover round robin. This is gRPC's default.
+        async with connect(*ENDPOINTS, policy='pick_first') as client:
+            await check_cut_off(client)
     if 'SUITE_EXPIRY' in os.environ:
         await check_expiry()
     async with connect(*ENDPOINTS) as client:

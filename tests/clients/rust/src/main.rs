@@ -64,6 +64,9 @@ async fn check_all() {
     if std::env::var_os("SUITE_EXPIRY").is_some() {
         return check_expiry(client, &killer).await;
     }
+    if std::env::var_os("CUT_OFF").is_some() {
+        return check_cut_off(client, &killer).await;
+    }
     check_keys(client.clone()).await;
     let changes = check_watches(&client, &endpoints, &killer).await;
     check_leases(client.clone(), &killer).await;
@@ -420,4 +423,31 @@ async fn check_expiry(mut client: Client, killer: &Killer) {
     tokio::time::sleep(Duration::from_secs(TTL as u64 + 1)).await;
     assert_eq!(retry(async || client.get("expiry/leased", None).await).await.count(), 1);
     println!("a watch and a lease through expiry, restarts and a new role: passed");
+}
+
+/// Checks that writes and a watch continue while each member in turn is cut off.
+async fn check_cut_off(mut client: Client, killer: &Killer) {
+    let mut changes = watch(client.clone(), "cut/", 0);
+    let mut attempts = 0;
+    let mut longest_ms = 0;
+    for number in 0..150 {
+        if number % 50 == 0 {
+            killer.kill_leader().await;
+            assert_eq!(changes.recv().await.unwrap().1, "cut/first");
+        }
+        let key = format!("cut/{number}");
+        let began = Instant::now();
+        retry(async || {
+            attempts += 1;
+            client.put(key.clone(), "", None).await
+        })
+        .await;
+        longest_ms = longest_ms.max(began.elapsed().as_millis());
+        assert_eq!(changes.recv().await.unwrap().1, key);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert!(longest_ms < 3000, "a put took {longest_ms} ms");
+    println!(
+        "150 puts in {attempts} attempts, the longest of {longest_ms} ms, and a watch: passed"
+    );
 }
