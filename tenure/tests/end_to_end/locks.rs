@@ -298,3 +298,22 @@ async fn when_a_leaders_lease_expires_the_next_candidate_leads() {
     let without = elections(ports[0]).resign(ResignRequest::default()).await.expect_err("of what?");
     assert_eq!(refused(without), (Code::Unknown, "\"leader\" field must be provided".into()));
 }
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_waiter_is_sent_away_by_a_draining_member_and_keeps_its_position() {
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
+    let port = cluster.members[0].client_port;
+    let client = cluster.members[0].client();
+    let lease = async || grant(&client, 0, LONG_S).await.expect("a lease");
+    let (held, _) = lock(port, "l", lease().await).await.expect("the lock");
+    let second = lease().await;
+    let waiter = tokio::spawn(lock(port, "l", second));
+    eventually("it waits", async || (claims(&client, "l").await == 2).then_some(())).await;
+    cluster.members[1..].iter_mut().for_each(crate::cluster::Member::kill);
+    eventually("it ends", async || waiter.is_finished().then_some(())).await;
+    assert_eq!(waiter.await.expect("no panic").expect_err("no lock").code(), Code::Unavailable);
+    cluster.start().await;
+    assert_eq!(claims(&client, "l").await, 2);
+    unlock(port, &held).await.expect("it is released");
+    lock(cluster.members[1].client_port, "l", second).await.expect("the lock");
+}

@@ -35,6 +35,7 @@ mod dashboards;
 mod declared;
 mod dev;
 mod discovery;
+mod draining;
 mod force_new_cluster;
 mod garbage;
 mod gateway;

@@ -334,3 +334,14 @@ async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() 
     .await;
     assert!(crate::process::peak_resident_bytes(member.process().id()) < 500 << 20);
 }
+
+#[tokio::test]
+async fn a_member_that_reaches_no_quorum_closes_even_idle_connections() {
+    let mut cluster = Cluster::new(3, &[DEFAULT_TIMEOUT]);
+    let port = free_ports(3);
+    start(&mut cluster, port).await;
+    let mut session = Session::open(port, 40_000, None).await;
+    cluster.members[1..].iter_mut().for_each(crate::cluster::Member::kill);
+    let end = tokio::time::timeout(crate::TIME_LIMIT, session.frame()).await;
+    assert!(end.expect("the connection ends").is_err());
+}

@@ -1,0 +1,114 @@
+//! A member that has lost its leader sends its clients away. `CUT_OFF=1 tests/clients/suites` shows
+//! what stock clients make of that.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use h2::{Reason, RecvStream};
+use http::{Request, Response};
+use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use crate::cluster::{Cluster, Member};
+use crate::eventually;
+use crate::grpc::{connect, framed};
+use crate::in_process::dial;
+
+const PUT: &str = "/etcdserverpb.KV/Put";
+const NO_LEADER: &str = "etcdserver: no leader";
+const SERVING: u8 = 1;
+const NOT_SERVING: u8 = 2;
+
+async fn call(
+    connection: &SendRequest<Bytes>,
+    path: &str,
+    headers: &[(&str, &str)],
+    message: Bytes,
+) -> Result<Response<RecvStream>, h2::Error> {
+    let mut request =
+        Request::post(format!("http://localhost{path}")).header("content-type", "application/grpc");
+    for &(name, value) in headers {
+        request = request.header(name, value);
+    }
+    let mut connection = connection.clone().ready().await?;
+    let (response, mut sender) =
+        connection.send_request(request.body(()).expect("a request"), false)?;
+    sender.send_data(message, true)?;
+    response.await
+}
+
+async fn await_health(port: u16, expected: u8) {
+    eventually("the health status", async || {
+        let response =
+            call(&connect(port).await, "/grpc.health.v1.Health/Check", &[], framed(&())).await;
+        let message = response.ok()?.into_body().data().await?.ok()?;
+        (message.last() == Some(&expected)).then_some(())
+    })
+    .await;
+}
+
+/// Returns a cluster of which only the first member runs, and that member's client port.
+async fn draining() -> (Cluster, u16) {
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
+    let port = cluster.members[0].client_port;
+    cluster.members[1..].iter_mut().for_each(Member::kill);
+    await_health(port, NOT_SERVING).await;
+    (cluster, port)
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_write_is_refused_at_once_in_the_form_that_its_client_retries() {
+    let (mut cluster, port) = draining().await;
+    let go = [("user-agent", "grpc-go/1"), ("client-api-version", "3.7"), ("hasleader", "true")];
+    let cases: [(&[_], _); 4] = [
+        (&[], Ok(NO_LEADER)),
+        (&go[..2], Ok("there is no connection available")),
+        (&go, Ok(NO_LEADER)),
+        (&[("user-agent", "grpc-java-netty/1")], Err(Some(Reason::REFUSED_STREAM))),
+    ];
+    let put = framed(&PutRequest { key: "k".into(), ..PutRequest::default() });
+    for (headers, expected) in cases {
+        let began = Instant::now();
+        let connection = connect(port).await;
+        let response = call(&connection, PUT, headers, put.clone()).await;
+        let status = response.map(|it| Status::from_header_map(it.headers()).expect("a status"));
+        assert_eq!(status.as_ref().map(Status::message).map_err(h2::Error::reason), expected);
+        assert!(began.elapsed() < Duration::from_millis(100));
+        let next = call(&connection, PUT, headers, put.clone()).await;
+        assert!(next.expect_err("the connection is closing").is_go_away());
+    }
+    cluster.start().await;
+    await_health(port, SERVING).await;
+    assert_eq!(cluster.members[0].client().get("k").await.expect("a read"), None);
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn calls_that_need_no_leader_are_served_and_keep_their_connection() {
+    let (_cluster, port) = draining().await;
+    let connection = connect(port).await;
+    let range = RangeRequest { key: "k".into(), serializable: true, ..RangeRequest::default() };
+    for (path, message) in [
+        ("/etcdserverpb.KV/Range", framed(&range)),
+        ("/etcdserverpb.Maintenance/Status", framed(&())),
+        ("/etcdserverpb.Cluster/MemberList", framed(&())),
+        ("/etcdserverpb.Maintenance/Snapshot", framed(&())),
+    ] {
+        let response = call(&connection, path, &[], message).await.expect(path);
+        assert!(response.into_body().data().await.is_some_and(|it| it.is_ok()), "{path}");
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn the_handshake_is_delayed_but_not_refused() {
+    let (_cluster, port) = draining().await;
+    let began = Instant::now();
+    let mut stream = dial(port).await.expect("the member listens");
+    let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    stream.write_all(preface_and_settings).await.expect("it is open");
+    stream.read_u8().await.expect("the member's settings");
+    assert!((250..1000).contains(&began.elapsed().as_millis()));
+}
