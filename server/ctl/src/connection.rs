@@ -68,7 +68,8 @@ fn erase<'a, T>(
     })
 }
 
-/// Sends a request to the first endpoint that responds.
+/// Sends a request to the first endpoint that can serve it. A write is repeated at the next one
+/// only if it was certainly not executed.
 pub(crate) async fn request<T>(
     options: &Options,
     kind: Kind,
@@ -80,6 +81,7 @@ pub(crate) async fn request<T>(
 }
 
 async fn try_endpoints(options: &Options, kind: Kind, call: &Call<'_>) -> Result<(), Failure> {
+    let mut refusal = None;
     let mut failures = Vec::new();
     for endpoint in options.endpoints()? {
         match connect(options, endpoint).await {
@@ -89,11 +91,16 @@ async fn try_endpoints(options: &Options, kind: Kind, call: &Call<'_>) -> Result
                 Err(status) if kind == Kind::Read && status.code() == Code::Unavailable => {
                     failures.push(format!("{endpoint}: {}", describe(&status)));
                 }
+                Err(status)
+                    if status.code() == Code::Unavailable && retry::had_no_effect(&status) =>
+                {
+                    refusal = Some(refused(endpoint, kind, &status));
+                }
                 Err(status) => return Err(refused(endpoint, kind, &status)),
             },
         }
     }
-    Err(Failure::new(exit::ERROR, unreachable_message(&failures)))
+    Err(refusal.unwrap_or_else(|| Failure::new(exit::ERROR, unreachable_message(&failures))))
 }
 
 /// Makes a call without a timeout, and retries it on one endpoint after another for as long as they
