@@ -302,7 +302,7 @@ impl Server {
 
     /// Returns the future of a new server process.
     fn launch(&self, shutdown: LocalFuture<'static, ()>) -> Process {
-        let mut config = self.config();
+        let mut config = self.new_process();
         if !self.is_declared() {
             return serve(config, shutdown, Arc::new(|_| ()), Arc::new(|_| ()));
         }
@@ -380,8 +380,17 @@ impl Server {
         }
     }
 
-    /// Returns the configuration for the server's next process.
-    pub(crate) fn config(&self) -> Config {
+    /// The factor by which the server's settings for snapshots differ from the plan's.
+    fn snapshot_scale(&self) -> u64 {
+        if self.plan.has(Feature::DifferingSnapshots) { 1 + 2 * self.index as u64 } else { 1 }
+    }
+
+    pub(crate) fn catch_up_entries(&self) -> u64 {
+        self.plan.catch_up_entries / self.snapshot_scale()
+    }
+
+    /// Ends the server's running process, if any, and returns the configuration for the next one.
+    pub(crate) fn new_process(&self) -> Config {
         let own = |port| vec![url(self.index, port)];
         let is_neighbour = self.index > self.plan.members;
         // A read replica on the spare machine must list itself too.
@@ -391,8 +400,6 @@ impl Server {
         } else {
             0..self.plan.members.max(own_end)
         };
-        let scale =
-            if self.plan.has(Feature::DifferingSnapshots) { 1 + 2 * self.index as u64 } else { 1 };
         let founders: Vec<String> =
             founders.map(|at| format!("n{}={}", at + 1, url(at, PEER_PORT))).collect();
         let zookeeper =
@@ -429,8 +436,8 @@ impl Server {
             } else {
                 EarlyCommit::Auto
             },
-            snapshot_count: self.plan.snapshot_count * scale,
-            snapshot_catchup_entries: self.plan.catch_up_entries / scale,
+            snapshot_count: self.plan.snapshot_count * self.snapshot_scale(),
+            snapshot_catchup_entries: self.catch_up_entries(),
             listen_zookeeper_urls: if self.plan.has(Feature::ZooKeeper) {
                 vec![zookeeper]
             } else {

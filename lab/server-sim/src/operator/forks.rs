@@ -131,7 +131,7 @@ impl Recovery {
                 return Some(false);
             }
             if metric("etcd_server_is_leader")? == 1 {
-                of_leader = Some(index.saturating_sub(server.config().snapshot_catchup_entries));
+                of_leader = Some(index.saturating_sub(server.catch_up_entries()));
             }
             applied.push(index);
         }

@@ -211,7 +211,7 @@ impl Recovery {
             tracing::info!("operator: restores {history} to {}", server.name());
             server.join_existing.set(false);
             server.force_new_cluster.set(false);
-            create(&server.config()).await.expect("an empty directory");
+            create(&server.new_process()).await.expect("an empty directory");
             server.is_healthy.set(true);
             // A member that is restored after the others have started catches up with them, so it
             // has no floor of its own.
