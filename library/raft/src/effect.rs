@@ -194,7 +194,7 @@ pub enum Event {
         /// The server that is to become leader.
         target: NodeId,
     },
-    /// A leadership transfer was aborted, because it did not complete within an election timeout.
+    /// A leadership transfer was aborted, because it did not complete in time.
     TransferAborted {
         /// The server that was to become leader.
         target: NodeId,

@@ -25,8 +25,8 @@ impl Node {
     /// Starts a leadership transfer to `target` (thesis §3.10).
     ///
     /// The leader stops accepting proposals, brings the target up to date, and sends it TimeoutNow.
-    /// A transfer that takes longer than an election timeout is aborted. A transfer to the leader
-    /// itself does nothing.
+    /// The transfer is aborted if the catch-up, or the target's election, takes longer than an
+    /// election timeout. A transfer to the leader itself does nothing.
     ///
     /// # Errors
     /// If this server is not the leader, or `target` is not a voter.
@@ -34,7 +34,7 @@ impl Node {
         self.transfer_leadership_within(now, target, self.options.election_timeout_us)
     }
 
-    /// Like [`Node::transfer_leadership`], but aborts the transfer only after `timeout_us`
+    /// Like [`Node::transfer_leadership`], but the catch-up may take `timeout_us`
     /// microseconds. That is for a leader whose queued entries take long to reach the target.
     ///
     /// # Errors
@@ -101,6 +101,9 @@ impl Leading<'_> {
         let match_index = self.leader.progress.get(&target).map(|progress| progress.match_index);
         if match_index == Some(self.log.last_index()) && !transfer.sent {
             transfer.sent = true;
+            // An entry that is appended during the target's election would make it lose.
+            let election_end = self.now.after(self.options.election_timeout_us);
+            transfer.deadline = transfer.deadline.max(election_end);
             self.send(target, Message::TimeoutNow);
         }
     }

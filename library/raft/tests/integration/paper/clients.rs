@@ -299,6 +299,21 @@ fn l4_a_failed_transfer_is_aborted() {
     assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
 }
 
+/// A target that catches up just before the deadline still gets the time for an election.
+#[test]
+fn l4_a_transfer_is_not_aborted_right_after_timeout_now() {
+    let mut leader = Single::new(3, &[1]);
+    let term = leader.lead().0;
+    let match_index = leader.propose("put x 1").index;
+    leader.finish_writes();
+    leader.input(|node, now| node.transfer_leadership_within(now, n(2), 1)).expect("it leads");
+    let accepted = tenure_raft::AppendReply::Accepted { match_index };
+    let sent = leader.receive(2, term, Message::AppendEntriesReply(accepted));
+    assert!(sent.iter().any(|it| it.message == Message::TimeoutNow), "{sent:?}");
+    leader.run_to_deadline();
+    assert!(!leader.events.contains(&tenure_raft::Event::TransferAborted { target: n(2) }));
+}
+
 /// A leader whose own disk has stalled steps down, even though its followers respond.
 #[test]
 fn l4_a_leader_whose_disk_stalls_steps_down() {
