@@ -130,7 +130,10 @@ impl Policy {
         self.leading = Leading {
             is_chosen: reason.is_none(),
             may_undo: reason == Some(TransferReason::Priority),
-            trial: reason.map(|reason| (reason, self.after(now, TRIAL_TIMEOUTS))),
+            // An impediment predicts no latency that a trial could confirm.
+            trial: reason
+                .filter(|&it| it != TransferReason::Impeded)
+                .map(|reason| (reason, self.after(now, TRIAL_TIMEOUTS))),
             ..Leading::default()
         };
     }

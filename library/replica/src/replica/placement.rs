@@ -55,8 +55,9 @@ pub(super) struct Placement {
     received_at: Time,
     /// The latency of a write without queues in the network, as of the last round.
     unqueued_latency_us: u64,
-    /// The previous leader, if it has chosen this one by its estimates.
-    predecessor: Option<NodeId>,
+    /// The peers that have given up leadership although their links worked, and have not led since,
+    /// each with its last term as the leader. A congested leader returns leadership to one of them.
+    predecessors: BTreeMap<NodeId, Term>,
     congestion: Option<Congestion>,
     /// The followers whose oldest forwarded write has not reached this leader.
     missing_forwards: BTreeMap<NodeId, MissingForward>,
@@ -82,7 +83,7 @@ impl Placement {
             impeded: None,
             received_at: now,
             unqueued_latency_us: 0,
-            predecessor: None,
+            predecessors: BTreeMap::new(),
             congestion: None,
             missing_forwards: BTreeMap::new(),
             timer_grace_us: 0,
@@ -323,9 +324,9 @@ impl Placement {
 
     /// Records that this leader has accepted a request to make `target` the leader.
     fn on_chosen<M: StateMachine>(&mut self, shared: &mut Shared<M>, target: NodeId) {
+        self.predecessors.clear();
         if target == shared.node.id() {
             self.previous_term = None;
-            self.predecessor = None;
             self.policy.on_transferred_here(shared.now, None);
         } else if shared.options.leader_placement != LeaderPlacement::Off {
             self.begin_transfer(shared);
@@ -358,8 +359,10 @@ impl Placement {
         if is_new && shared.node.knows(notice.target) {
             self.notices.insert(from, (id, notice));
             self.policy.back_off(shared.now, notice.target, notice.attempts);
-            if notice.reason.is_some_and(TransferReason::is_failure) {
-                self.policy.on_failure(shared.now, from);
+            match notice.reason {
+                None => self.predecessors.clear(),
+                Some(reason) if reason.is_failure() => self.policy.on_failure(shared.now, from),
+                Some(_) => _ = self.predecessors.insert(from, notice.term),
             }
             self.adopt_notice(shared);
         }
@@ -368,11 +371,10 @@ impl Placement {
     /// Tells the policy why this member leads, once it has both the leadership and the previous
     /// leader's notice. They can arrive in either order.
     fn adopt_notice<M: StateMachine>(&mut self, shared: &Shared<M>) {
-        for (&from, (_, notice)) in &self.notices {
+        for (_, notice) in self.notices.values() {
             if notice.target == shared.node.id() && self.previous_term == Some(notice.term) {
                 self.previous_term = None;
                 self.policy.on_transferred_here(shared.now, notice.reason);
-                self.predecessor = notice.reason.filter(|it| !it.is_failure()).map(|_| from);
                 if notice.reason == Some(TransferReason::Connectivity) {
                     self.connectivity_term = Some(shared.node.current_term());
                 }
@@ -386,18 +388,19 @@ impl Placement {
                 self.transfer = None;
                 // The target of a transfer has the previous leader's whole log.
                 self.previous_term = Some(last.term);
-                self.predecessor = None;
                 self.congestion = None;
                 self.missing_forwards.clear();
                 self.policy.on_elected();
                 self.adopt_notice(shared);
                 self.monitor.speed_up(shared.now);
             }
-            Event::BecameFollower { term, leader_id: Some(_) } => {
+            Event::BecameFollower { term, leader_id: Some(leader) } => {
+                self.predecessors.retain(|id, last_term| id != leader || *last_term >= *term);
                 self.transfer.take_if(|(ended, _)| *ended < *term);
             }
             Event::TransferStarted { .. } => self.begin_transfer(shared),
             Event::ConfigurationChanged { configuration } => {
+                self.predecessors.retain(|&id, _| configuration.is_voter(id));
                 self.notices.retain(|&id, _| configuration.is_member(id));
                 self.priorities.retain(|&id, _| configuration.is_member(id));
                 let before = std::mem::replace(&mut self.priorities, priorities(configuration));

@@ -90,6 +90,20 @@ async fn a_transfer_to_thin_uplinks_is_undone_and_not_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_congested_leader_returns_to_the_predecessor_of_another_member() {
+    let (cluster, members) = start().await;
+    // Member 2 takes over from member 1, which took over from member 0.
+    limit_uplinks(&cluster, 2, THIN);
+    members[2].set_election_priority(members[2].id(), 3).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(leader(&members).await, 2);
+    members[1].stop(None).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(terms_during(&members[0], 50, 16_000, 200).await, 1);
+    assert!(members[0].leadership().borrow().is_leader);
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_entry_that_takes_twelve_seconds_moves_no_leadership() {
     let (cluster, members) = start().await;
     limit_uplinks(&cluster, 1, THIN);

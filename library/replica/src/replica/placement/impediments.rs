@@ -42,6 +42,8 @@ impl Placement {
         self.impeded = Some((impediment, shared.now));
         let transfer = AutomaticTransfer::without_estimates(target, TransferReason::Impeded);
         shared.push(Job::AutomaticTransfer(transfer));
+        // A congested successor may return the leadership, if this member can serve by then.
+        self.announce(shared, target, Some(TransferReason::Impeded));
         true
     }
 

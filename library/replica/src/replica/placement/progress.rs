@@ -100,7 +100,8 @@ impl Placement {
         let is_congested = delay_us > self.unqueued_latency_us + timeout_us / 2
             && !self.has_quorum_without(&shared.node, waits);
         let Some(congestion) = self.track_congestion(shared, is_congested) else { return true };
-        let Some(target) = self.predecessor.filter(|&id| self.can_take_back(shared, id)) else {
+        let eligible = self.predecessors.iter().filter(|&(&id, _)| self.can_take_back(shared, id));
+        let Some((&target, _)) = eligible.max_by_key(|&(_, term)| term) else {
             return true;
         };
         let drain_us = DRAIN_TIMEOUTS * timeout_us;
