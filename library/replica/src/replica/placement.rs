@@ -11,7 +11,7 @@ use tenure_raft::{
     TransferError,
 };
 
-use self::progress::{Congestion, MissingForward};
+use self::progress::{Congestion, MissingForward, is_busy};
 use super::shared::Shared;
 use crate::job::Job;
 use crate::log::job::LogJob;
@@ -53,6 +53,8 @@ pub(super) struct Placement {
     impeded: Option<(Impediment, Time)>,
     /// The time at which this member last received bytes of an entry or a snapshot.
     received_at: Time,
+    /// The time at which a Raft message last found this member with nothing to store or apply.
+    busy_since: Time,
     /// The latency of a write without queues in the network, as of the last round.
     unqueued_latency_us: u64,
     /// The peers that have given up leadership although their links worked, and have not led since,
@@ -82,6 +84,7 @@ impl Placement {
             connectivity_term: None,
             impeded: None,
             received_at: now,
+            busy_since: now,
             unqueued_latency_us: 0,
             predecessors: BTreeMap::new(),
             congestion: None,
@@ -415,12 +418,15 @@ impl Placement {
         }
     }
 
-    /// Notices a transfer by its messages, before Raft handles them.
+    /// Observes a message before Raft handles it, to notice a transfer or the start of new work.
     pub(super) fn on_raft_message<M: StateMachine>(
         &mut self,
         shared: &Shared<M>,
         envelope: &Envelope,
     ) {
+        if !is_busy(&shared.node) {
+            self.busy_since = shared.now;
+        }
         let is_transfer = match envelope.message {
             Message::TimeoutNow => envelope.term == shared.node.current_term(),
             Message::RequestVote { leadership_transfer, .. } => {

@@ -47,14 +47,12 @@ pub(super) struct MissingForward {
 }
 
 impl Placement {
-    /// The time for which this member has waited for entries; `None` while it is busy with some.
+    /// The time for which this member has waited for entries; `None` if it has a backlog of them.
     pub(super) fn idle_us<M: StateMachine>(&self, shared: &Shared<M>) -> Option<u64> {
-        let node = &shared.node;
-        let log = node.log();
-        let is_applying = log.last_applied() < log.commit_index() && !node.is_apply_paused();
-        let is_busy =
-            is_applying || log.persisted_index() < log.last_index() || node.is_installing();
-        (!is_busy).then(|| shared.now.since_us(self.received_at))
+        // On a full link, a probe arrives right behind an entry, and so always finds some work.
+        let has_backlog = is_busy(&shared.node)
+            && shared.now.since_us(self.busy_since) > shared.options.raft.election_timeout_us / 8;
+        (!has_backlog).then(|| shared.now.since_us(self.received_at))
     }
 
     /// Records whether this leader lacks the oldest write that `follower` has forwarded, and
@@ -210,6 +208,13 @@ impl Placement {
         shared.push(Job::AutomaticTransfer(AutomaticTransfer::without_estimates(target, reason)));
         self.announce(shared, target, Some(reason));
     }
+}
+
+/// Whether `node` has entries to store or apply, or a snapshot to install.
+pub(super) fn is_busy(node: &Node) -> bool {
+    let log = node.log();
+    let is_applying = log.last_applied() < log.commit_index() && !node.is_apply_paused();
+    is_applying || log.persisted_index() < log.last_index() || node.is_installing()
 }
 
 fn match_index(node: &Node, follower: NodeId) -> Index {
