@@ -239,6 +239,8 @@ kinds! {
         CutWhileBusy,
         /// One member reaches no peer, but its clients reach it.
         CutOff,
+        /// One follower's links drop large packets, so that it gets heartbeats but no entries.
+        StarvedFollower,
         /// A follower whose uplinks cannot carry the puts gets a priority.
         ThinFavourite,
         /// The leader is far from its followers, whose uplinks cannot carry the puts.

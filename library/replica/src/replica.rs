@@ -44,6 +44,7 @@ mod halt;
 mod inputs;
 mod integrity;
 pub mod invariants;
+mod lag;
 mod levels;
 mod membership;
 mod peers;
@@ -68,6 +69,7 @@ use tenure_raft::{
 use self::applier::Applier;
 pub use self::halt::Halt;
 use self::integrity::Integrity;
+use self::lag::LagDetector;
 use self::levels::Levels;
 use self::membership::Membership;
 use self::peers::Peers;
@@ -104,6 +106,7 @@ pub struct Replica<M: StateMachine> {
     membership: Membership,
     peers: Peers,
     placement: Placement,
+    lag: LagDetector,
     levels: Levels,
     takeover: Takeover,
     /// The reason why this member must stop, once there is one.
@@ -161,6 +164,7 @@ impl<M: StateMachine> Replica<M> {
             membership: Membership::default(),
             peers,
             placement,
+            lag: LagDetector::default(),
             levels,
             takeover,
             halt: None,

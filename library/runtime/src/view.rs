@@ -22,6 +22,9 @@ pub struct Leadership {
     pub is_read_replica: bool,
     /// Whether no leader is known only because a leadership transfer is in progress.
     pub awaits_successor: bool,
+    /// Whether this member is behind its leader by more than the request timeout, so that its
+    /// writes and linearizable reads would time out.
+    pub is_lagging: bool,
 }
 
 impl Leadership {

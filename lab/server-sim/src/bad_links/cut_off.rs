@@ -10,21 +10,42 @@ use tonic::Status;
 
 use crate::clients::open_watch;
 use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, error_of, get, put};
+use crate::faults::BLACK_HOLE;
 use crate::plan::Feature;
-use crate::server::Server;
+use crate::server::{Server, TOKEN_TTL};
 
 /// The time in which a member must notice that it has no leader, and begin to drain.
 const DRAIN_TIME: Duration = Duration::from_secs(6);
+/// The same for a member that hears its leader: it includes the request timeout.
+const LAGGING_DRAIN_TIME: Duration = Duration::from_secs(14);
 
 /// Cuts all links between `victim` and its peers, and checks what its clients see.
 pub(super) async fn isolate(cluster: &Cluster, victim: &Server) {
+    let cut = |peer: &Server| cluster.simulation.cut(&victim.machine, &peer.machine);
+    check_draining(cluster, victim, DRAIN_TIME, cut).await;
+}
+
+/// Lets only small packets reach `victim`, and checks what its clients see.
+pub(super) async fn starve(cluster: &Cluster, victim: &Server) {
+    let limit = |peer: &Server| {
+        cluster.simulation.set_link_limits(&peer.machine, &victim.machine, BLACK_HOLE);
+    };
+    check_draining(cluster, victim, LAGGING_DRAIN_TIME, limit).await;
+}
+
+async fn check_draining(
+    cluster: &Cluster,
+    victim: &Server,
+    limit: Duration,
+    impair_link: impl Fn(&Server),
+) {
     let other = (victim.index + 1) % cluster.servers.len();
     let (_, other_end) = watch(cluster, other).await;
     let (client, end) = watch(cluster, victim.index).await;
     for peer in cluster.servers.iter().filter(|it| it.index != victim.index) {
-        cluster.simulation.cut(&victim.machine, &peer.machine);
+        impair_link(peer);
     }
-    let (end, other_end) = tokio::join!(timeout(DRAIN_TIME, end), timeout(DRAIN_TIME, other_end));
+    let (end, other_end) = tokio::join!(timeout(limit, end), timeout(limit, other_end));
     let require = |holds, what: String| cluster.report.require(holds, "clients-leave", || what);
     require(other_end.is_err(), format!("a watch in the quorum ends with {other_end:?}"));
     let error = end.ok().map(|status| status.as_ref().and_then(error_of));
@@ -34,9 +55,12 @@ pub(super) async fn isolate(cluster: &Cluster, victim: &Server) {
         format!("a watch at {} ends with {error:?}", victim.name()),
     );
 
-    let request = RangeRequest { serializable: true, ..get("cut-off") };
-    let read = client.with_timeout(client.kv().range(request)).await;
-    require(read.is_ok(), format!("a serializable read gets {read:?}"));
+    // With an expired token, the read would need a login, and that needs a leader.
+    if !cluster.plan.has(Feature::Auth) || limit < TOKEN_TTL {
+        let request = RangeRequest { serializable: true, ..get("cut-off") };
+        let read = client.with_timeout(client.kv().range(request)).await;
+        require(read.is_ok(), format!("a serializable read gets {read:?}"));
+    }
     let written = client.with_timeout(client.kv().put(put("cut-off", ""))).await;
     let is_refused = written.as_ref().err().and_then(error_of) == Some(ApiError::NoLeader);
     require(is_refused == expected.is_some(), format!("a put gets {written:?}"));

@@ -107,6 +107,9 @@ impl Trial<'_> {
                 warm_up: PLACEMENT_TIME,
                 ..usual
             },
+            BadLinks::StarvedFollower => {
+                Load { members: all_except(self.followers.first()), bytes_per_s: 15_000, ..usual }
+            }
             BadLinks::CutOff => Load {
                 members: all_except(self.cluster.servers.get(self.victim)),
                 bytes_per_s: 100,
@@ -148,6 +151,7 @@ impl Trial<'_> {
                 cluster.simulation.cut(&leader.machine, &followers[0].machine);
             }
             BadLinks::CutOff => cut_off::isolate(cluster, &cluster.servers[self.victim]).await,
+            BadLinks::StarvedFollower => cut_off::starve(cluster, &followers[0]).await,
             BadLinks::ThinFavourite => {
                 limit(&followers[..1], thin_bytes_per_s);
                 set_priority(cluster, &followers[0], 10).await;

@@ -5,7 +5,7 @@ use tenure_replica::{
     LatencyReport, PeerMessage, PlacementMessage, ProbeId, TransferNotice, TransferReason,
 };
 
-use super::{DecodeError, node_id, term};
+use super::{DecodeError, index, node_id, term};
 use crate::pb::transfer_notice::Reason;
 use crate::{MAX_ITEMS, pb};
 
@@ -14,6 +14,7 @@ pub(crate) fn parse_latency_probe(probe: pb::LatencyProbe) -> Result<PeerMessage
         id: ProbeId { incarnation: probe.incarnation, sent_at: Time(probe.sent_at_us) },
         transfer: probe.transfer.map(parse_notice).transpose()?,
         timer_grace_us: probe.timer_grace_us,
+        commit_index: index(probe.commit_index)?,
     }))
 }
 

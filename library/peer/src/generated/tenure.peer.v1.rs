@@ -1006,6 +1006,8 @@ pub struct LatencyProbe {
     /// The time by which the sender fires the state machine's timers late.
     #[prost(uint64, tag = "4")]
     pub timer_grace_us: u64,
+    #[prost(uint64, tag = "5")]
+    pub commit_index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferNotice {

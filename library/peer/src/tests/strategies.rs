@@ -263,8 +263,13 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
     let notice = (any_term(), any_node(), reason, any::<u32>()).prop_map(
         |(term, target, reason, attempts)| TransferNotice { term, target, reason, attempts },
     );
-    let probe = (id(), proptest::option::of(notice), any::<u64>()).prop_map(
-        |(id, transfer, timer_grace_us)| PlacementMessage::Probe { id, transfer, timer_grace_us },
+    let probe = (id(), proptest::option::of(notice), any::<u64>(), any_index()).prop_map(
+        |(id, transfer, timer_grace_us, commit_index)| PlacementMessage::Probe {
+            id,
+            transfer,
+            timer_grace_us,
+            commit_index,
+        },
     );
     let reply =
         (id(), vec((any_node(), any::<u32>()), 0..4), any::<(u32, u32, bool, [Option<u64>; 2])>())

@@ -114,6 +114,8 @@ pub enum PlacementMessage {
         /// The time by which the sender fires timers late, in microseconds. Followers remember
         /// their leader's, in case they succeed it.
         timer_grace_us: u64,
+        /// The sender's commit index, by which its followers measure their lag.
+        commit_index: Index,
     },
     /// The response to a probe.
     Reply {

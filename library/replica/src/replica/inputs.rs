@@ -191,7 +191,11 @@ impl<M: StateMachine> Replica<M> {
         let is_from_leader = self.shared.is_leader(from, term);
         let leads = self.shared.is_leader(self.shared.node.id(), term);
         let wait_us = match message {
-            PlacementMessage::Probe { timer_grace_us, .. } if is_from_leader => timer_grace_us,
+            PlacementMessage::Probe { timer_grace_us, commit_index, .. } if is_from_leader => {
+                let limit_us = self.shared.options.request_timeout_us;
+                self.lag.on_leader_commit(self.shared.now, commit_index, limit_us);
+                timer_grace_us
+            }
             PlacementMessage::Reply { oldest_forward, .. } if leads => {
                 let is_missing =
                     oldest_forward.is_some_and(|it| self.requests.lacks_forward(term, from, it));

@@ -170,7 +170,12 @@ impl Placement {
     fn probe<M: StateMachine>(&self, shared: &mut Shared<M>) {
         let id = ProbeId { incarnation: shared.identity.incarnation, sent_at: shared.now };
         let transfer = self.announced.map(|(notice, _)| notice);
-        let probe = PlacementMessage::Probe { id, transfer, timer_grace_us: self.timer_grace_us };
+        let probe = PlacementMessage::Probe {
+            id,
+            transfer,
+            timer_grace_us: self.timer_grace_us,
+            commit_index: shared.node.log().commit_index(),
+        };
         shared.broadcast(&PeerMessage::Placement(probe));
     }
 

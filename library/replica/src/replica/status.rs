@@ -120,6 +120,13 @@ impl<M: StateMachine> Replica<M> {
         self.peers.suspicions()
     }
 
+    /// Whether this member is behind its leader by more than the request timeout, so that its
+    /// writes and linearizable reads would time out.
+    pub fn is_lagging(&self) -> bool {
+        let node = &self.shared.node;
+        node.leader_id() != Some(node.id()) && self.lag.is_lagging(node.log().commit_index())
+    }
+
     /// Whether no leader is known only because a leadership transfer is in progress. That lasts for
     /// at most an election timeout, and requests wait for the new leader.
     pub fn awaits_successor(&self) -> bool {

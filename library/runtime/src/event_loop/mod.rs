@@ -420,6 +420,7 @@ impl<M: StateMachine> EventLoop<M> {
                 is_leader,
                 is_learner,
                 awaits_successor: self.replica.awaits_successor(),
+                is_lagging: self.replica.is_lagging(),
                 is_read_replica: node.configuration().is_read_replica(node.id()),
             },
         );

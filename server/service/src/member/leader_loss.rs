@@ -85,8 +85,9 @@ impl LeaderLoss {
     }
 }
 
+/// Whether the member has a leader whose entries reach it in time.
 fn has_leader(leadership: &Leadership) -> bool {
-    leadership.leader_id.is_some()
+    leadership.leader_id.is_some() && !leadership.is_lagging
 }
 
 async fn detect(
@@ -98,7 +99,9 @@ async fn detect(
     while leadership.wait_for(|it| !has_leader(it)).await.is_ok() {
         if timeout(grace_period, leadership.wait_for(has_leader)).await.is_err() {
             is_lost.send_replace(true);
-            if drains {
+            if drains && leadership.borrow().leader_id.is_some() {
+                tracing::warn!("too far behind the leader; sending clients to other members");
+            } else if drains {
                 tracing::warn!("no leader for {grace_period:?}; sending clients to other members");
             }
         }

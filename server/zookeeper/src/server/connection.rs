@@ -240,8 +240,8 @@ impl Connection {
         // Without a leader the connection is closed, and the client tries the next server. A
         // proposal would wait, and might later take the session back from that server.
         let mut leadership = self.server.service.leadership().clone();
-        if timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader_id.is_some())).await.is_err()
-        {
+        let has_leader = leadership.wait_for(|now| now.leader_id.is_some() && !now.is_lagging);
+        if timeout(ELECTION_WAIT, has_leader).await.is_err() {
             return Err(io::Error::other("there is no leader"));
         }
         self.connect(handshake);

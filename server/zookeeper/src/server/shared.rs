@@ -238,11 +238,12 @@ impl Server {
     }
 
     /// Closes all connections while the member drains, so that their clients move to other members.
-    /// They stay open if a quorum responds, as it does when only the disks stall (ADR 44).
+    /// They stay open if a quorum responds but commits nothing, as when the disks stall (ADR 44).
     pub(super) async fn drain(self: Arc<Self>) {
         loop {
             self.service.leader_loss().draining().await;
-            if self.service.reaches_quorum().await == Ok(false) {
+            let is_lagging = self.service.leadership().borrow().is_lagging;
+            if is_lagging || self.service.reaches_quorum().await == Ok(false) {
                 self.close_all();
             }
             tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
