@@ -131,6 +131,19 @@ pub(crate) async fn retry_while_unavailable<T>(
     }
 }
 
+/// Like [`retry_while_unavailable`], for an idempotent call that should return promptly. An
+/// endpoint that does not respond within the command timeout counts as unavailable.
+pub(crate) async fn retry_until_answered<T>(
+    options: &Options,
+    call: impl AsyncFn(Connection) -> Result<T, Status>,
+) -> Result<T, Failure> {
+    retry_while_unavailable(options, async |connection| {
+        let response = tokio::time::timeout(options.command_timeout, call(connection)).await;
+        response.map_err(|_| Status::unavailable("no response"))?
+    })
+    .await
+}
+
 /// Sends a request to `endpoint`, without failover. An error is a message for the user.
 pub(crate) async fn request_at<T>(
     options: &Options,

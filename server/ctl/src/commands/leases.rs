@@ -142,11 +142,11 @@ pub(crate) async fn keep_alive(
     loop {
         // A renewal is idempotent, so it may be retried like a read.
         let renew = async |connection| renew(connection, id).await;
-        let response = match connection::request(options, Kind::Read, renew).await {
-            Ok(response) => response,
-            Err(failure) if arguments.once => return Err(failure),
+        let response = if arguments.once {
+            connection::request(options, Kind::Read, renew).await?
+        } else {
             // No lease expires without a leader, so an outage is no reason to give up.
-            Err(_) => connection::retry_while_unavailable(options, renew).await?,
+            connection::retry_until_answered(options, renew).await?
         };
         if response.ttl <= 0 {
             break;

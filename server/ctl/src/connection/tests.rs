@@ -125,6 +125,19 @@ async fn request_without_a_response_times_out() {
     assert!(failure.contains("may have been applied"), "{failure}");
 }
 
+#[tokio::test]
+async fn a_repeated_call_passes_endpoints_that_hang_or_have_no_leader() {
+    let (silent, _) = Member::start(Behaviour::Hang).await;
+    let (leaderless, _) = Member::start(Behaviour::Refuse(ApiError::NoLeader)).await;
+    let (member, _) = Member::start(Behaviour::Respond).await;
+    let options = options_for(&[&silent, &leaderless, &member]);
+    let options = Options { command_timeout: Duration::from_millis(200), ..options };
+    let call = async |channel| KvClient::new(channel).range(RangeRequest::default()).await;
+    let result =
+        tokio::time::timeout(Duration::from_secs(30), retry_until_answered(&options, call)).await;
+    result.expect("it does not hang").expect("a response");
+}
+
 /// Starts a server that does not speak HTTP/2, and returns its address. The server sends
 /// `response`, and then waits for the client to disconnect.
 async fn other_server(response: &'static [u8]) -> String {
