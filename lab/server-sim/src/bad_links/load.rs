@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
-use tenure_api::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
+use tenure_api::pb::etcdserverpb::{
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest,
+};
 use tenure_workload::Client;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -11,6 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
 
 pub(super) const TTL: Duration = Duration::from_secs(5);
+/// The longest time by which a leader delays its timers (ADR 62).
+const MAX_TIMER_GRACE: Duration = Duration::from_secs(30);
 /// The time for which the outcomes of requests are counted.
 const MEASURED_TIME: Duration = Duration::from_secs(16);
 
@@ -34,6 +38,7 @@ pub(super) struct Results {
     pub(super) reads_percent: usize,
     pub(super) lost_leases: usize,
     pub(super) longest_renewal: Duration,
+    pub(super) abandoned_lease_expired: bool,
 }
 
 impl Load {
@@ -43,23 +48,25 @@ impl Load {
         let mut clients = Vec::new();
         let mut leases = JoinSet::new();
         for &member in &self.members {
-            let connect = cluster.retry(async |_| connect(cluster, member).await);
-            let (client, lease) =
-                cluster.report.within(LIVENESS_BOUND, "service-resumes", "a lease", connect).await;
+            let (client, lease) = connect(cluster, member).await;
             leases.spawn_local(keep_alive(client.clone(), lease, until));
             clients.push(client);
         }
+        let (observer, abandoned) = connect(cluster, self.members[0]).await;
         let large_put = async {
             if let Some((member, bytes)) = self.large_put {
                 // The put outlasts its timeout, but is executed.
                 let _ = clients[member].put_padding(bytes as usize).await;
             }
         };
-        let ((), (), outcomes) = tokio::join!(fault, large_put, self.request(&clients));
+        let expiry = timeout(TTL + MAX_TIMER_GRACE, await_expiry(&observer, abandoned));
+        let ((), (), expiry, outcomes) =
+            tokio::join!(fault, large_put, expiry, self.request(&clients));
         let renewals = leases.join_all().await;
         Results {
             puts_percent: 100 * outcomes.iter().filter(|(put, _)| *put).count() / outcomes.len(),
             reads_percent: 100 * outcomes.iter().filter(|(_, read)| *read).count() / outcomes.len(),
+            abandoned_lease_expired: expiry.is_ok(),
             lost_leases: renewals.iter().filter(|longest| longest.is_none()).count(),
             longest_renewal: renewals.into_iter().flatten().max().unwrap_or_default(),
         }
@@ -85,11 +92,23 @@ impl Load {
 }
 
 /// Connects to a member, and returns the client with the id of a new lease.
-async fn connect(cluster: &Cluster, member: usize) -> Option<(Client, i64)> {
-    let client = cluster.dialer.root(member, TIMEOUT).await?;
-    let request = LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 };
-    let lease = client.with_timeout(LeaseClient::new(client.grpc()).lease_grant(request)).await;
-    Some((client, lease.ok()?.id))
+async fn connect(cluster: &Cluster, member: usize) -> (Client, i64) {
+    let granted = cluster.retry(async |_| {
+        let client = cluster.dialer.root(member, TIMEOUT).await?;
+        let request = LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 };
+        let lease = client.with_timeout(LeaseClient::new(client.grpc()).lease_grant(request)).await;
+        Some((client, lease.ok()?.id))
+    });
+    cluster.report.within(LIVENESS_BOUND, "service-resumes", "a lease", granted).await
+}
+
+async fn await_expiry(client: &Client, id: i64) {
+    let mut leases = LeaseClient::new(client.grpc());
+    let request = LeaseTimeToLiveRequest { id, keys: false };
+    while !client.with_timeout(leases.lease_time_to_live(request)).await.is_ok_and(|it| it.ttl < 0)
+    {
+        sleep(TTL / 3).await;
+    }
 }
 
 /// Renews a lease, one request at a time. Returns the longest wait for a successful renewal, or

@@ -11,9 +11,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tenure_runtime::simulation::Crash;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use self::load::{Load, Results, TTL};
+use crate::clients::scrape;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
 use crate::coverage::Event;
 use crate::faults::placement::{end_slowdowns, set_own_priority};
@@ -62,25 +63,64 @@ pub(crate) async fn check(cluster: &Cluster, kind: BadLinks) {
         victim: cluster.any_member(),
     };
     cluster.note(Event::BadLinks(kind));
-    let results = trial.run().await;
+    let impeded_before = impeded_transfers(cluster).await;
+    let (results, thin_leadership) = trial.run().await;
     trial.check_absolute(&results);
-    if results.puts_percent.min(results.reads_percent) + TOLERANCE_PERCENT < 100 {
-        trial.compare_with_control(&results).await;
+    // Lost values and a failing backup move leadership too, at other times than in the control.
+    if impeded_transfers(cluster).await == impeded_before {
+        cluster.report.require(thin_leadership <= RECOVERY_TIME, "transfer-undone", || {
+            format!("{kind:?}: a member with thin uplinks leads for {thin_leadership:?}")
+        });
+        if results.puts_percent.min(results.reads_percent) + TOLERANCE_PERCENT < 100 {
+            trial.compare_with_control(&results).await;
+        }
     }
     reset_priorities(cluster).await;
 }
 
 impl Trial<'_> {
-    async fn run(&self) -> Results {
+    /// Returns what the clients have seen, and for how long members with thin uplinks have led.
+    async fn run(&self) -> (Results, Duration) {
         let Trial { cluster, kind, bytes_per_s, .. } = *self;
         tracing::info!("fault: {kind:?} at {bytes_per_s} B/s, while {} leads", self.leader.name());
-        let results = self.load().run(cluster, self.impair_links()).await;
+        let mut thin_leadership = Duration::ZERO;
+        let results = tokio::select! {
+            biased;
+            results = Box::pin(self.load().run(cluster, self.impair_links())) => results,
+            never = self.time_thin_leadership(&mut thin_leadership) => never,
+        };
         tracing::info!("fault: {kind:?} ends with {results:?}");
         cluster.simulation.heal();
         cluster.simulation.clear_link_limits();
         end_slowdowns(cluster);
         cluster.settle().await;
-        results
+        (results, thin_leadership)
+    }
+
+    /// The servers whose uplinks cannot carry the load.
+    fn thin_servers(&self) -> &[Rc<Server>] {
+        match self.kind {
+            BadLinks::ThinFavourite => &self.followers[..1],
+            BadLinks::ThinNeighbours => &self.followers,
+            _ => &[],
+        }
+    }
+
+    async fn time_thin_leadership(&self, total: &mut Duration) -> ! {
+        let mut clients = Vec::new();
+        for server in self.thin_servers() {
+            clients.extend(self.cluster.dialer.root(server.index, TIMEOUT).await);
+        }
+        loop {
+            let began = Instant::now();
+            sleep(Duration::from_millis(250)).await;
+            for client in &clients {
+                if faults::is_leader(client).await {
+                    *total += began.elapsed();
+                    break;
+                }
+            }
+        }
     }
 
     fn load(&self) -> Load {
@@ -153,11 +193,11 @@ impl Trial<'_> {
             BadLinks::CutOff => cut_off::isolate(cluster, &cluster.servers[self.victim]).await,
             BadLinks::StarvedFollower => cut_off::starve(cluster, &followers[0]).await,
             BadLinks::ThinFavourite => {
-                limit(&followers[..1], thin_bytes_per_s);
+                limit(self.thin_servers(), thin_bytes_per_s);
                 set_priority(cluster, &followers[0], 10).await;
             }
             BadLinks::ThinNeighbours => {
-                limit(followers, thin_bytes_per_s);
+                limit(self.thin_servers(), thin_bytes_per_s);
                 leader.machine.set_link_delay(Duration::from_millis(80));
             }
             BadLinks::LargePut | BadLinks::Overload => limit(&cluster.servers, self.bytes_per_s),
@@ -180,6 +220,7 @@ impl Trial<'_> {
             );
         }
         report.require(results.lost_leases == 0, "renewed-lease-lives", what);
+        report.require(results.abandoned_lease_expired, "abandoned-lease-expires", what);
     }
 
     async fn compare_with_control(&self, results: &Results) {
@@ -192,7 +233,7 @@ impl Trial<'_> {
             }
         };
         cluster.report.within(LIVENESS_BOUND, "service-resumes", "move-leader", move_back).await;
-        let control = self.run().await;
+        let (control, _) = self.run().await;
         let is_no_worse = results.puts_percent + TOLERANCE_PERCENT >= control.puts_percent
             && results.reads_percent + TOLERANCE_PERCENT >= control.reads_percent;
         cluster.report.require(is_no_worse, "no-worse-than-plain-raft", || {
@@ -200,6 +241,17 @@ impl Trial<'_> {
         });
         restart_all(cluster, false).await;
     }
+}
+
+/// Returns the number of transfers that each server has started because of an impediment.
+async fn impeded_transfers(cluster: &Cluster) -> Vec<u64> {
+    let mut counts = Vec::new();
+    for server in &cluster.servers {
+        let metrics = scrape(cluster, server.index).await.unwrap_or_default();
+        let impeded = metrics.iter().find(|(name, _)| name.contains(r#"cause="impeded""#));
+        counts.push(impeded.map_or(0, |(_, &count)| count as u64));
+    }
+    counts
 }
 
 async fn restart_all(cluster: &Cluster, is_plain: bool) {

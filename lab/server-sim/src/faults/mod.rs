@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tenure_runtime::simulation::{Crash, LinkLimits};
+use tenure_workload::Client;
 use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
@@ -103,15 +104,19 @@ pub(crate) async fn maybe_crash_all(cluster: &Cluster) {
 pub(crate) async fn leader(cluster: &Cluster) -> Option<Rc<Server>> {
     for server in cluster.shuffled() {
         let Some(client) = cluster.dialer.root(server.index, RETRY_DELAY).await else { continue };
-        if client
-            .status()
-            .await
-            .is_ok_and(|it| it.header.is_some_and(|header| header.member_id == it.leader))
-        {
+        if is_leader(&client).await {
             return Some(server);
         }
     }
     None
+}
+
+/// Whether the server of `client` reports itself as the leader.
+pub(crate) async fn is_leader(client: &Client) -> bool {
+    client
+        .status()
+        .await
+        .is_ok_and(|it| it.header.is_some_and(|header| header.member_id == it.leader))
 }
 
 async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
