@@ -1,5 +1,6 @@
 // Clients sends five puts and five linearizable reads a second to the given endpoints in turn, with
-// etcd's Go client, and holds leases of 5 s at each. It prints the results as shell variables.
+// etcd's Go client, and holds leases of 5 s at each, and optionally ZooKeeper sessions of 6 s. It
+// prints the results as shell variables.
 package main
 
 import (
@@ -9,8 +10,10 @@ import (
 	"log"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/go-zookeeper/zk"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
@@ -75,20 +78,37 @@ func holdKey(client *clientv3.Client, key string) {
 	}()
 }
 
+// holdZnode creates an ephemeral znode at the endpoint's host, and counts the lost connections.
+func holdZnode(endpoint string, disconnections *atomic.Int32) {
+	host, _, _ := strings.Cut(endpoint, ":")
+	count := zk.WithEventCallback(func(event zk.Event) {
+		if event.State == zk.StateDisconnected {
+			disconnections.Add(1)
+		}
+	})
+	connection, _, err := zk.Connect([]string{host}, 6*time.Second, zk.WithLogInfo(false), count)
+	must(must(connection, err).Create("/"+host, nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll)))
+}
+
 func main() {
 	duration := flag.Duration("for", 30*time.Second, "the duration of the load")
 	valueBytes := flag.Int("bytes", 16000, "the size of each value")
 	largeBytes := flag.Int("large", 0, "the size of one more value, which is put at the first endpoint")
+	zooKeeper := flag.Bool("zookeeper", false, "also hold a ZooKeeper session at each host")
 	flag.Parse()
 	background := context.Background()
 
 	var clients []*clientv3.Client
 	var sessions []*concurrency.Session
+	var disconnections atomic.Int32
 	for _, endpoint := range flag.Args() {
 		client := must(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()}))
 		clients = append(clients, client)
 		sessions = append(sessions, must(concurrency.NewSession(client, concurrency.WithTTL(ttlSeconds))))
 		holdKey(client, "leased/"+endpoint)
+		if *zooKeeper {
+			holdZnode(endpoint, &disconnections)
+		}
 	}
 	go clients[0].Put(background, "large", strings.Repeat("x", *largeBytes))
 
@@ -119,5 +139,8 @@ func main() {
 	kept := must(clients[0].Get(background, "leased/", clientv3.WithPrefix(), clientv3.WithSerializable())).Count
 	puts.print("puts")
 	reads.print("reads")
+	if *zooKeeper {
+		fmt.Printf("zookeeper_disconnections=%d ", disconnections.Load())
+	}
 	fmt.Printf("lost_sessions=%d lost_keys=%d\n", lostSessions, len(clients)-int(kept))
 }
