@@ -23,7 +23,7 @@ const REPEATED_STALL_TIMEOUTS: u64 = 20;
 /// The time for which a leader that has stepped down leaves the election to the others.
 const CANDIDACY_DELAY_TIMEOUTS: u64 = 4;
 /// The time for which a leader must be congested before the transfer to it is undone.
-const CONGESTION_TIMEOUTS: u64 = 3;
+const CONGESTION_TIMEOUTS: u64 = 2;
 /// The time that a congested leader's queue gets to drain in a transfer.
 const DRAIN_TIMEOUTS: u64 = 8;
 
