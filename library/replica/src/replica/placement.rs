@@ -11,7 +11,7 @@ use tenure_raft::{
     TransferError,
 };
 
-use self::progress::{Congestion, MissingForward, is_busy};
+use self::progress::{Congestion, MissingForward, Predecessor, is_busy};
 use super::shared::Shared;
 use crate::job::Job;
 use crate::log::job::LogJob;
@@ -57,9 +57,7 @@ pub(super) struct Placement {
     busy_since: Time,
     /// The latency of a write without queues in the network, as of the last round.
     unqueued_latency_us: u64,
-    /// The peers that have given up leadership although their links worked, and have not led since,
-    /// each with its last term as the leader. A congested leader returns leadership to one of them.
-    predecessors: BTreeMap<NodeId, Term>,
+    predecessor: Option<Predecessor>,
     congestion: Option<Congestion>,
     /// The followers whose oldest forwarded write has not reached this leader.
     missing_forwards: BTreeMap<NodeId, MissingForward>,
@@ -86,7 +84,7 @@ impl Placement {
             received_at: now,
             busy_since: now,
             unqueued_latency_us: 0,
-            predecessors: BTreeMap::new(),
+            predecessor: None,
             congestion: None,
             missing_forwards: BTreeMap::new(),
             timer_grace_us: 0,
@@ -156,7 +154,9 @@ impl Placement {
         let is_on = is_active && shared.options.leader_placement == LeaderPlacement::On;
         self.can_lead = is_on && is_healthy && keeps_up;
         self.announced.take_if(|(_, until)| *until <= shared.now);
-        if is_active && status.role == RoleKind::Leader && !self.is_transferring(shared.now) {
+        let is_transferring =
+            self.is_transferring(shared.now) || shared.node.transfer_duration_us(shared.now) > 0;
+        if is_active && status.role == RoleKind::Leader && !is_transferring {
             let has_progress = self.check_progress(shared);
             if is_on && has_progress {
                 self.transfer_if_due(shared);
@@ -332,7 +332,7 @@ impl Placement {
 
     /// Records that this leader has accepted a request to make `target` the leader.
     fn on_chosen<M: StateMachine>(&mut self, shared: &mut Shared<M>, target: NodeId) {
-        self.predecessors.clear();
+        self.predecessor = None;
         if target == shared.node.id() {
             self.previous_term = None;
             self.policy.on_transferred_here(shared.now, None);
@@ -349,7 +349,10 @@ impl Placement {
         target: NodeId,
         reason: Option<TransferReason>,
     ) {
-        let attempts = reason.map_or(0, |_| self.policy.attempts(target));
+        let attempts = match reason {
+            None | Some(TransferReason::Impeded) => 0,
+            Some(_) => self.policy.attempts(target),
+        };
         let notice = TransferNotice { term: shared.node.current_term(), target, reason, attempts };
         let memory_us = MEMORY_TIMEOUTS * shared.options.raft.election_timeout_us;
         self.announced = Some((notice, shared.now.after(memory_us)));
@@ -367,10 +370,10 @@ impl Placement {
         if is_new && shared.node.knows(notice.target) {
             self.notices.insert(from, (id, notice));
             self.policy.back_off(shared.now, notice.target, notice.attempts);
-            match notice.reason {
-                None => self.predecessors.clear(),
-                Some(reason) if reason.is_failure() => self.policy.on_failure(shared.now, from),
-                Some(_) => _ = self.predecessors.insert(from, notice.term),
+            if notice.reason.is_some_and(TransferReason::is_failure) {
+                self.policy.on_failure(shared.now, from);
+            } else if self.notices.values().all(|(_, other)| other.term <= notice.term) {
+                self.update_predecessor(shared, from, notice);
             }
             self.adopt_notice(shared);
         }
@@ -383,6 +386,7 @@ impl Placement {
             if notice.target == shared.node.id() && self.previous_term == Some(notice.term) {
                 self.previous_term = None;
                 self.policy.on_transferred_here(shared.now, notice.reason);
+                self.predecessor.take_if(|_| notice.reason == Some(TransferReason::Congested));
                 if notice.reason == Some(TransferReason::Connectivity) {
                     self.connectivity_term = Some(shared.node.current_term());
                 }
@@ -403,17 +407,18 @@ impl Placement {
                 self.monitor.speed_up(shared.now);
             }
             Event::BecameFollower { term, leader_id: Some(leader) } => {
-                self.predecessors.retain(|id, last_term| id != leader || *last_term >= *term);
+                self.predecessor.take_if(|it| it.id == *leader && it.term < *term);
                 self.transfer.take_if(|(ended, _)| *ended < *term);
             }
             Event::TransferStarted { .. } => self.begin_transfer(shared),
             Event::ConfigurationChanged { configuration } => {
-                self.predecessors.retain(|&id, _| configuration.is_voter(id));
+                self.predecessor.take_if(|it| !configuration.is_voter(it.id));
                 self.notices.retain(|&id, _| configuration.is_member(id));
                 self.priorities.retain(|&id, _| configuration.is_member(id));
                 let before = std::mem::replace(&mut self.priorities, priorities(configuration));
                 if before != self.priorities {
                     self.previous_term = None;
+                    self.predecessor = None;
                     self.policy.on_priorities_changed();
                     // A peer that restarts would otherwise adopt the old backoff again.
                     self.announced = None;

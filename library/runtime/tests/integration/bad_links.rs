@@ -92,13 +92,13 @@ async fn a_transfer_to_thin_uplinks_is_undone_and_not_repeated() {
 #[tokio::test(start_paused = true)]
 async fn a_congested_leader_returns_to_the_predecessor_of_another_member() {
     let (cluster, members) = start().await;
-    // Member 2 takes over from member 1, which took over from member 0.
-    limit_uplinks(&cluster, 2, THIN);
-    members[2].set_election_priority(members[2].id(), 3).await.unwrap();
-    sleep(Duration::from_secs(5)).await;
-    assert_eq!(leader(&members).await, 2);
+    // Member 0 falls behind, so that member 2 succeeds member 1.
+    cluster.simulation().set_link_limits(&cluster.machine(1), &cluster.machine(0), BLACK_HOLE);
+    propose(&members[1], "x".repeat(3000)).await;
     members[1].stop(None).await.unwrap();
-    sleep(Duration::from_secs(5)).await;
+    limit_uplinks(&cluster, 2, THIN);
+    sleep(Duration::from_millis(200)).await;
+    assert!(members[2].leadership().borrow().is_leader);
     assert_eq!(terms_during(&members[0], 50, 16_000, 200).await, 1);
     assert!(members[0].leadership().borrow().is_leader);
 }

@@ -6,12 +6,12 @@
 //! write, because entries that never reach the leader are never pending there.
 
 use tenure_raft::quorum::quorum_value;
-use tenure_raft::{Index, Node, NodeId, Quorum, Time};
+use tenure_raft::{Index, Node, NodeId, Quorum, Term, Time};
 
 use super::Placement;
 use crate::job::Job;
 use crate::machine::StateMachine;
-use crate::placement::types::{AutomaticTransfer, TransferReason};
+use crate::placement::types::{AutomaticTransfer, TransferNotice, TransferReason};
 use crate::replica::shared::Shared;
 
 // The following durations are in minimum election timeouts, of 750 ms by default.
@@ -26,6 +26,19 @@ const CANDIDACY_DELAY_TIMEOUTS: u64 = 4;
 const CONGESTION_TIMEOUTS: u64 = 2;
 /// The time that a congested leader's queue gets to drain in a transfer.
 const DRAIN_TIMEOUTS: u64 = 8;
+/// The time for which a successor must lead before it can be a predecessor itself.
+const PROBATION_TIMEOUTS: u64 = 40;
+
+/// The member to which a congested leader gives way: the last one that has given up leadership
+/// automatically, although its links worked. Every member remembers it, because the election of a
+/// transfer can be won by another member than the target.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Predecessor {
+    pub(super) id: NodeId,
+    /// The member's last term as the leader.
+    pub(super) term: Term,
+    since: Time,
+}
 
 /// A period in which a leader's entries mostly wait for its links.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +66,20 @@ impl Placement {
         let has_backlog = is_busy(&shared.node)
             && shared.now.since_us(self.busy_since) > shared.options.raft.election_timeout_us / 8;
         (!has_backlog).then(|| shared.now.since_us(self.received_at))
+    }
+
+    /// Handles the latest transfer, by which `from` has given way without having failed.
+    pub(super) fn update_predecessor<M: StateMachine>(
+        &mut self,
+        shared: &Shared<M>,
+        from: NodeId,
+        notice: TransferNotice,
+    ) {
+        let probation_us = PROBATION_TIMEOUTS * shared.options.raft.election_timeout_us;
+        let recent = self.predecessor.filter(|it| shared.now.since_us(it.since) < probation_us);
+        let new = Predecessor { id: from, term: notice.term, since: shared.now };
+        // An operator's choice is never undone.
+        self.predecessor = notice.reason.map(|_| recent.unwrap_or(new));
     }
 
     /// Records whether this leader lacks the oldest write that `follower` has forwarded, and
@@ -98,8 +125,8 @@ impl Placement {
         let is_congested = delay_us > self.unqueued_latency_us + timeout_us / 2
             && !self.has_quorum_without(&shared.node, waits);
         let Some(congestion) = self.track_congestion(shared, is_congested) else { return true };
-        let eligible = self.predecessors.iter().filter(|&(&id, _)| self.can_take_back(shared, id));
-        let Some((&target, _)) = eligible.max_by_key(|&(_, term)| term) else {
+        let predecessor = self.predecessor.map(|it| it.id);
+        let Some(target) = predecessor.filter(|&id| self.can_take_back(shared, id)) else {
             return true;
         };
         let drain_us = DRAIN_TIMEOUTS * timeout_us;
