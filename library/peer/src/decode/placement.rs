@@ -13,7 +13,7 @@ pub(crate) fn parse_latency_probe(probe: pb::LatencyProbe) -> Result<PeerMessage
     Ok(PeerMessage::Placement(PlacementMessage::Probe {
         id: ProbeId { incarnation: probe.incarnation, sent_at: Time(probe.sent_at_us) },
         transfer: probe.transfer.map(parse_notice).transpose()?,
-        timer_grace_us: probe.timer_grace_us,
+        longest_wait_us: probe.longest_wait_us,
         commit_index: index(probe.commit_index)?,
     }))
 }

@@ -7,12 +7,12 @@ use crate::pb::transfer_notice::Reason;
 
 pub(crate) fn placement(message: &PlacementMessage) -> pb::frame::Body {
     match message {
-        PlacementMessage::Probe { id, transfer, timer_grace_us, commit_index } => {
+        PlacementMessage::Probe { id, transfer, longest_wait_us, commit_index } => {
             pb::frame::Body::LatencyProbe(pb::LatencyProbe {
                 incarnation: id.incarnation,
                 sent_at_us: id.sent_at.0,
                 transfer: transfer.map(notice),
-                timer_grace_us: *timer_grace_us,
+                longest_wait_us: *longest_wait_us,
                 commit_index: commit_index.0,
             })
         }

@@ -1003,9 +1003,9 @@ pub struct LatencyProbe {
     /// The sender's latest leadership transfer, if it is recent.
     #[prost(message, optional, tag = "3")]
     pub transfer: ::core::option::Option<TransferNotice>,
-    /// The time by which the sender fires the state machine's timers late.
+    /// The longest recent wait of a command, which delays the sender's timers.
     #[prost(uint64, tag = "4")]
-    pub timer_grace_us: u64,
+    pub longest_wait_us: u64,
     #[prost(uint64, tag = "5")]
     pub commit_index: u64,
 }

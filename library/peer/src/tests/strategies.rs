@@ -264,10 +264,10 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
         |(term, target, reason, attempts)| TransferNotice { term, target, reason, attempts },
     );
     let probe = (id(), proptest::option::of(notice), any::<u64>(), any_index()).prop_map(
-        |(id, transfer, timer_grace_us, commit_index)| PlacementMessage::Probe {
+        |(id, transfer, longest_wait_us, commit_index)| PlacementMessage::Probe {
             id,
             transfer,
-            timer_grace_us,
+            longest_wait_us,
             commit_index,
         },
     );

@@ -111,9 +111,9 @@ pub enum PlacementMessage {
         id: ProbeId,
         /// The sender's latest leadership transfer, if it is recent.
         transfer: Option<TransferNotice>,
-        /// The time by which the sender fires timers late, in microseconds. Followers remember
-        /// their leader's, in case they succeed it.
-        timer_grace_us: u64,
+        /// The longest recent wait of a command, in microseconds, which delays the sender's timers.
+        /// Followers remember their leader's, in case they succeed it.
+        longest_wait_us: u64,
         /// The sender's commit index, by which its followers measure their lag.
         commit_index: Index,
     },

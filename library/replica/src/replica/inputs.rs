@@ -41,8 +41,8 @@ impl<M: StateMachine> Replica<M> {
                 && !self.takeover.is_inheriting(node);
             let is_healthy =
                 self.has_caught_up() && !node.is_apply_paused() && !self.is_low_on_space();
-            let grace_us = self.requests.timer_grace_us();
-            self.placement.run_round(&mut self.shared, is_active, is_healthy, grace_us);
+            let wait_us = self.requests.longest_wait_us();
+            self.placement.run_round(&mut self.shared, is_active, is_healthy, wait_us);
         }
     }
 
@@ -191,10 +191,10 @@ impl<M: StateMachine> Replica<M> {
         let is_from_leader = self.shared.is_leader(from, term);
         let leads = self.shared.is_leader(self.shared.node.id(), term);
         let wait_us = match message {
-            PlacementMessage::Probe { timer_grace_us, commit_index, .. } if is_from_leader => {
+            PlacementMessage::Probe { longest_wait_us, commit_index, .. } if is_from_leader => {
                 let limit_us = self.shared.options.request_timeout_us;
                 self.lag.on_leader_commit(self.shared.now, commit_index, limit_us);
-                timer_grace_us
+                longest_wait_us
             }
             PlacementMessage::Reply { oldest_forward, .. } if leads => {
                 let is_missing =

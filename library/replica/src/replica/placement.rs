@@ -61,8 +61,8 @@ pub(super) struct Placement {
     congestion: Option<Congestion>,
     /// The followers whose oldest forwarded write has not reached this leader.
     missing_forwards: BTreeMap<NodeId, MissingForward>,
-    /// The grace period of this member's timers as of the last round, which its probes carry.
-    timer_grace_us: u64,
+    /// The longest recent wait of a command as of the last round, which probes carry.
+    longest_wait_us: u64,
 }
 
 impl Placement {
@@ -87,7 +87,7 @@ impl Placement {
             predecessor: None,
             congestion: None,
             missing_forwards: BTreeMap::new(),
-            timer_grace_us: 0,
+            longest_wait_us: 0,
         }
     }
 
@@ -135,9 +135,9 @@ impl Placement {
         shared: &mut Shared<M>,
         is_active: bool,
         is_healthy: bool,
-        timer_grace_us: u64,
+        longest_wait_us: u64,
     ) {
-        self.timer_grace_us = timer_grace_us;
+        self.longest_wait_us = longest_wait_us;
         if let Some(sleep_us) = self.monitor.begin_round(shared.now) {
             shared.push(Job::MeasureSchedulingDelay { sleep_us });
         }
@@ -173,7 +173,7 @@ impl Placement {
         let probe = PlacementMessage::Probe {
             id,
             transfer,
-            timer_grace_us: self.timer_grace_us,
+            longest_wait_us: self.longest_wait_us,
             commit_index: shared.node.log().commit_index(),
         };
         shared.broadcast(&PeerMessage::Placement(probe));

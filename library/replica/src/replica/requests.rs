@@ -303,9 +303,9 @@ impl Requests {
         self.timers.grace.record(shared.now, &shared.options.raft, wait_us);
     }
 
-    /// The time by which this member fires timers late, in microseconds.
-    pub(super) fn timer_grace_us(&self) -> u64 {
-        self.timers.grace.length_us()
+    /// The longest recent wait of a command, which delays timers, in microseconds.
+    pub(super) fn longest_wait_us(&self) -> u64 {
+        self.timers.grace.longest_wait_us()
     }
 
     pub(super) fn take_timer_delay_us(&mut self) -> Option<u64> {

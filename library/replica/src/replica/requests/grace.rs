@@ -1,11 +1,11 @@
-//! The grace period of timers: the longest time for which commands have recently waited.
+//! The grace period of timers: twice the longest time for which commands have recently waited.
 
 use std::collections::BTreeMap;
 
 use tenure_raft::{Options, Time};
 
-/// The longest grace period, in minimum election timeouts: 30 s by default.
-const MAX_TIMEOUTS: u64 = 40;
+/// The longest wait that counts, in minimum election timeouts: 15 s by default.
+const MAX_TIMEOUTS: u64 = 20;
 
 /// The recent waits in microseconds, each with the time at which it is forgotten. Waits are
 /// rounded, which bounds their number.
@@ -13,8 +13,14 @@ const MAX_TIMEOUTS: u64 = 40;
 pub(super) struct GracePeriod(BTreeMap<u64, Time>);
 
 impl GracePeriod {
-    /// The time by which timers fire late, in microseconds, as of the last call of `record`.
+    /// The time by which timers fire late, in microseconds. Between two renewals of a lease, both
+    /// the response to the first and the request of the second can wait.
     pub(super) fn length_us(&self) -> u64 {
+        2 * self.longest_wait_us()
+    }
+
+    /// The longest recent wait, in microseconds, as of the last call of `record`.
+    pub(super) fn longest_wait_us(&self) -> u64 {
         self.0.last_key_value().map_or(0, |(&wait_us, _)| wait_us)
     }
 
@@ -42,7 +48,7 @@ mod tests {
     fn each_wait_counts_for_twice_its_length_up_to_a_limit() {
         let mut grace = GracePeriod::default();
         for (at_s, wait_s, length_s) in
-            [(0, 8, 8), (15, 7, 8), (16, 0, 7), (29, 0, 0), (30, 99, 40)]
+            [(0, 8, 16), (15, 7, 16), (16, 0, 14), (29, 0, 0), (30, 99, 40)]
         {
             grace.record(Time(at_s * 1_000_000), &Options::default(), wait_s * 1_000_000);
             assert_eq!(grace.length_us(), length_s * 1_000_000, "at {at_s} s");
