@@ -107,8 +107,8 @@ async fn a_congested_leader_returns_to_the_predecessor_of_another_member() {
 async fn one_entry_that_takes_twelve_seconds_moves_no_leadership() {
     let (cluster, members) = start().await;
     limit_uplinks(&cluster, 1, THIN);
-    // Each connection adopts the smaller packets of a slow link with its next keepalive.
-    sleep(Duration::from_secs(1)).await;
+    // The probation after the transfer must be over.
+    sleep(Duration::from_secs(30)).await;
     assert_eq!(terms_during(&members[1], 1, 600_000, 20_000).await, 0);
     assert_eq!(members[0].read(|sink| sink.0).await, Ok(600_000));
 }

@@ -24,9 +24,10 @@ const REPEATED_STALL_TIMEOUTS: u64 = 20;
 const CANDIDACY_DELAY_TIMEOUTS: u64 = 4;
 /// The time for which a leader must be congested before the transfer to it is undone.
 const CONGESTION_TIMEOUTS: u64 = 2;
-/// The time that a congested leader's queue gets to drain in a transfer.
-const DRAIN_TIMEOUTS: u64 = 8;
-/// The time for which a successor must lead before it can be a predecessor itself.
+/// The time that a congested leader's queue gets to drain in a transfer. After an abort, the queue
+/// would only fill again.
+const DRAIN_TIMEOUTS: u64 = 20;
+/// The time after a transfer in which the new leader's links count as unproven.
 const PROBATION_TIMEOUTS: u64 = 40;
 
 /// The member to which a congested leader gives way: the last one that has given up leadership
@@ -43,9 +44,9 @@ pub(super) struct Predecessor {
 /// A period in which a leader's entries mostly wait for its links.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Congestion {
-    /// The leader's last index at the start. Only the waits of later entries count, so that one
-    /// large entry or one burst moves no leadership.
-    last_index: Index,
+    /// The last entry whose wait does not count, so that one large entry or one burst does not
+    /// depose a leader whose links are proven.
+    excused_index: Index,
     /// The time in rounds with congestion, less that in rounds without, in microseconds.
     balance_us: u64,
     last_round: Time,
@@ -75,11 +76,16 @@ impl Placement {
         from: NodeId,
         notice: TransferNotice,
     ) {
-        let probation_us = PROBATION_TIMEOUTS * shared.options.raft.election_timeout_us;
-        let recent = self.predecessor.filter(|it| shared.now.since_us(it.since) < probation_us);
+        let recent = self.recent_predecessor(shared);
         let new = Predecessor { id: from, term: notice.term, since: shared.now };
         // An operator's choice is never undone.
         self.predecessor = notice.reason.map(|_| recent.unwrap_or(new));
+    }
+
+    /// Returns the predecessor, if its successors are still on probation.
+    fn recent_predecessor<M: StateMachine>(&self, shared: &Shared<M>) -> Option<Predecessor> {
+        let probation_us = PROBATION_TIMEOUTS * shared.options.raft.election_timeout_us;
+        self.predecessor.filter(|it| shared.now.since_us(it.since) < probation_us)
     }
 
     /// Records whether this leader lacks the oldest write that `follower` has forwarded, and
@@ -129,9 +135,13 @@ impl Placement {
         let Some(target) = predecessor.filter(|&id| self.can_take_back(shared, id)) else {
             return true;
         };
+        // If nothing arrives, the queue would never drain. That case is a stall.
+        let is_receiving =
+            self.monitor.report_of(target).is_some_and(|it| it.idle_us < Some(timeout_us));
         let drain_us = DRAIN_TIMEOUTS * timeout_us;
         if congestion.balance_us >= CONGESTION_TIMEOUTS * timeout_us
-            && match_index(&shared.node, target) >= congestion.last_index
+            && is_receiving
+            && match_index(&shared.node, target) >= congestion.excused_index
             && shared.node.transfer_leadership_within(shared.now, target, drain_us).is_ok()
         {
             self.transfer = Some((shared.node.current_term(), shared.now.after(drain_us)));
@@ -210,13 +220,14 @@ impl Placement {
         is_congested: bool,
     ) -> Option<Congestion> {
         let log = shared.node.log();
-        let fresh =
-            Congestion { last_index: log.last_index(), balance_us: 0, last_round: shared.now };
+        let is_proven = self.recent_predecessor(shared).is_none();
+        let excused_index = if is_proven { log.last_index() } else { Index(0) };
+        let fresh = Congestion { excused_index, balance_us: 0, last_round: shared.now };
         let mut period = self.congestion.unwrap_or(fresh);
         let round_us = shared.now.since_us(std::mem::replace(&mut period.last_round, shared.now));
         if !is_congested {
             period.balance_us = period.balance_us.saturating_sub(round_us);
-        } else if log.commit_index() >= period.last_index {
+        } else if log.commit_index() >= period.excused_index {
             let max_us = CONGESTION_TIMEOUTS * shared.options.raft.election_timeout_us;
             period.balance_us = max_us.min(period.balance_us + round_us);
         }
