@@ -45,6 +45,9 @@ mod store;
 pub mod checkpoint;
 pub mod watch;
 
+#[cfg(test)]
+mod complexity_tests;
+
 pub use applied::{Applied, AppliedSummary, OperationCounts};
 pub use garbage::Garbage;
 pub use hash::StateHash;

@@ -201,6 +201,8 @@ impl Record {
     /// Splits the record's bytes in two: the encoded integer fields, and the key followed by the
     /// value.
     fn parts(&self) -> (&[u8], &[u8]) {
+        #[cfg(test)]
+        READS.set(READS.get() + 1);
         let bytes = &self.0.slice;
         bytes[1..].split_at(usize::from(bytes[0] & !IS_STORED))
     }
@@ -375,6 +377,14 @@ impl Record {
         main.wrapping_sub(since_creation) as i64
     }
 
+    /// The revision that created the key or, for a tombstone, deleted it.
+    pub(crate) fn created_or_deleted(&self) -> i64 {
+        match self.create_revision() {
+            0 => self.main(),
+            created => created,
+        }
+    }
+
     /// The id of the lease that the key is attached to, if any.
     pub(crate) fn lease(&self) -> Option<i64> {
         Some(self.number(Number::Lease) as i64).filter(|&lease| lease != 0)
@@ -423,6 +433,12 @@ impl Record {
             ..KeyValue::default()
         })
     }
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The number of accesses to records on this thread, by which tests measure complexity.
+    pub(crate) static READS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
 /// Prefetches the records into the CPU cache, so that their cache misses overlap.

@@ -256,10 +256,21 @@ impl Keys {
         change: Revision,
     ) -> impl Iterator<Item = &'a Record> + use<'a> {
         let live = self.live.range(interval);
-        let dead = self.dead.range(interval);
+        let dead = self.dead.created_since(interval, change.main);
         MergeByKey { left: live.peekable(), right: dead.peekable() }
             .filter_map(move |newest| self.as_of(newest, change))
             .filter(|record| !record.is_tombstone())
+    }
+
+    /// Counts the keys in `interval` just before the sub-revision `change`. Only the keys that were
+    /// created or deleted since then are visited.
+    pub(super) fn count_before(&self, interval: &Interval<'_>, change: Revision) -> usize {
+        let existed = |newest: &&Record| {
+            self.as_of(newest, change).is_some_and(|record| !record.is_tombstone())
+        };
+        let created = self.live.created_since(interval, change.main).filter(|it| !existed(it));
+        let deleted = self.dead.created_since(interval, change.main).filter(existed);
+        self.live.range(interval).len() - created.count() + deleted.count()
     }
 
     /// Walks back from `newest` through the versions of its key, and returns the latest version

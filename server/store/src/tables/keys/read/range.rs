@@ -11,13 +11,13 @@ use crate::{
     ValueError, Values,
 };
 
-/// The extent to which a range is scanned at an old revision. (At the latest revision, the keys can
-/// be counted without a scan.)
+/// The extent to which a range is counted at an old revision, where that means visiting the keys
+/// that were created or deleted since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// The scan reaches the end of the range, to count all its keys.
+    /// All keys of the range are counted.
     Whole,
-    /// The scan may stop at the request's limit. The count in the response is then meaningless.
+    /// The read stops at the request's limit. The count in the response is then meaningless.
     Limit,
 }
 
@@ -79,7 +79,12 @@ pub(crate) fn select(
     if budget != Budget::UNLIMITED && !matches!(interval, Interval::Point(_)) {
         return Ok(None);
     }
-    reading.count = (extent == Extent::Limit).then_some(0);
+    reading.count = match extent {
+        Extent::Whole => {
+            count_unless_scanned(keys, request, Revision { main: request.revision + 1, sub: 0 })
+        }
+        Extent::Limit => Some(0),
+    };
     Ok(reading.select(keys.iter_at(&interval, request.revision))?)
 }
 
@@ -111,11 +116,18 @@ pub(crate) fn select_before(
         revision,
         budget: Budget::UNLIMITED,
         cap: fetch_cap(request),
-        count: None,
+        count: count_unless_scanned(keys, request, change),
     };
     Ok(reading
         .select(keys.iter_before(&interval, change))?
         .expect("without a limit nothing is given up"))
+}
+
+/// Counts the keys of the requested range just before `change`, unless the read visits them all.
+fn count_unless_scanned(keys: &Keys, request: &RangeRequest, change: Revision) -> Option<usize> {
+    let stops_early = request.count_only || fetch_cap(request) < usize::MAX;
+    stops_early
+        .then(|| keys.count_before(&Interval::parse(&request.key, &request.range_end), change))
 }
 
 /// Whether the response is simply the first keys of the range in key order, without a filter or a

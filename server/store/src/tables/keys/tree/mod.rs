@@ -4,9 +4,10 @@
 //! still uses them, and changes them in place otherwise. Each node stores the number of records
 //! below it, and the lowest and highest create revision of their keys. So the keys of a range can
 //! be counted, and its first or last created key found, without a scan. Contenders for a lock need
-//! these queries.
+//! these queries, and so do reads at an old revision.
 
 mod by_creation;
+mod created_since;
 mod node;
 mod range;
 mod sorted;
@@ -14,6 +15,7 @@ mod sum;
 mod walk;
 
 pub(crate) use by_creation::{ByCreation, Order};
+use created_since::CreatedSince;
 use node::Child;
 pub(crate) use range::Range;
 pub(super) use sorted::{common_bytes, head};
@@ -94,6 +96,12 @@ impl Tree {
         created: std::ops::RangeInclusive<i64>,
     ) -> ByCreation<'_> {
         ByCreation::new(&self.root, self.ranks(interval), order, created)
+    }
+
+    /// Returns the records of a key range whose keys were created, or for tombstones deleted, at or
+    /// after `revision`, in key order.
+    pub(crate) fn created_since(&self, interval: &Interval<'_>, revision: i64) -> CreatedSince<'_> {
+        CreatedSince::new(&self.root, self.ranks(interval), revision)
     }
 
     /// Returns the positions of a key range's records among all records, in key order.

@@ -3,7 +3,8 @@
 use crate::tables::keys::record::Record;
 
 /// The summary of a subtree: its number of records, and their lowest and highest create revision.
-/// An empty subtree has 0 records and an empty range of revisions.
+/// A tombstone counts as created at its own revision. An empty subtree has 0 records and an empty
+/// range of revisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sum {
     pub(super) records: usize,
@@ -19,7 +20,7 @@ impl Default for Sum {
 
 impl Sum {
     pub(super) fn from_record(record: &Record) -> Self {
-        let created = record.create_revision();
+        let created = record.created_or_deleted();
         Self { records: 1, first_created: created, last_created: created }
     }
 
@@ -32,7 +33,7 @@ impl Sum {
     /// Returns the summary without `record`; `None` if that record has the lowest or highest create
     /// revision, so that the summary must be recomputed.
     pub(super) fn without(self, record: &Record) -> Option<Self> {
-        let created = record.create_revision();
+        let created = record.created_or_deleted();
         let is_inside = self.first_created < created && created < self.last_created;
         is_inside.then(|| Self { records: self.records - 1, ..self })
     }

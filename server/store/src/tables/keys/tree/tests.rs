@@ -79,6 +79,10 @@ fn check_reads(tree: &Tree, list: &BTreeMap<Bytes, Record>, start: &[u8], end: &
             walk.pass();
         }
         assert!(walk.peek().is_none());
+        for revision in [0, 700, 1500, i64::MAX] {
+            let recent = expected.iter().filter(|record| record.create_revision() >= revision);
+            assert!(tree.created_since(&interval, revision).eq(recent), "created since {revision}");
+        }
         for order in [Order::FirstCreated, Order::LastCreated] {
             for created in [i64::MIN..=i64::MAX, 100..=200, i64::MIN..=-1] {
                 let mut expected = expected.clone();
