@@ -2,6 +2,7 @@
 //! counts the accesses to MVCC records at two sizes.
 
 use crate::tables::keys::record::READS;
+use crate::watch::{StreamId, WatchBody, WatchBounds, WatchRequest, Watches};
 use crate::{Command, DeleteRangeRequest, KeyCommand, PutRequest, RangeRequest, Store};
 
 /// Fails if sixteen times the size causes twice the reads.
@@ -76,5 +77,42 @@ fn an_old_page_does_not_visit_older_tombstones() {
         delete(&mut store, "a");
         fill(&mut store, "b", 21);
         first_page(&store, store.revision() - 1, 20)
+    });
+}
+
+/// Watches a prefix from the first revision, on a new stream. Returns the number of events.
+fn resume(watches: &mut Watches, prefix: &str) -> usize {
+    let stream = StreamId(watches.streams() as u64);
+    let request = WatchRequest {
+        key: format!("{prefix}/").into(),
+        range_end: format!("{prefix}0").into(),
+        start_revision: 1,
+        ..WatchRequest::default()
+    };
+    watches.open(stream);
+    watches.create(stream, &request);
+    let mut count = 0;
+    while watches.has_more(stream) {
+        if let Some(WatchBody::Events { events, .. }) =
+            watches.next_response(stream).map(|it| it.body)
+        {
+            count += events.iter().count();
+        }
+    }
+    count
+}
+
+#[test]
+fn only_the_first_resumed_watch_visits_the_changes_of_other_keys() {
+    assert_flat(|size| {
+        let mut store = Store::new();
+        for _ in 0..8 {
+            fill(&mut store, "a", size / 16);
+            fill(&mut store, "m", 1);
+            fill(&mut store, "z", size / 16);
+        }
+        let mut watches = Watches::new(WatchBounds::default(), store.changes());
+        assert_eq!(resume(&mut watches, "b"), 0);
+        count_reads(|| assert_eq!(resume(&mut watches, "m"), 8))
     });
 }

@@ -64,6 +64,11 @@ impl Changes {
         self.history.iter_from(main.max(self.compact_revision))
     }
 
+    /// Returns the changes of the revisions from `first` to `last`, both included.
+    pub(super) fn between(&self, first: i64, last: i64) -> impl Iterator<Item = &Record> {
+        self.from(first).take_while(move |record| record.revision().main <= last)
+    }
+
     /// Returns the put that `record` superseded; `None` if the key did not exist, or if that put
     /// has been compacted.
     pub(super) fn previous(&self, record: &Record) -> Option<Record> {

@@ -19,6 +19,7 @@ mod bounds;
 mod changes;
 mod event;
 mod events;
+mod history_index;
 mod intervals;
 mod large;
 mod matching;

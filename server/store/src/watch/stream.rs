@@ -1,16 +1,15 @@
 //! One stream: its watches, and the queued responses.
 
-use std::collections::{BTreeMap, VecDeque};
+mod catch_up;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::event::{SharedEvent, WatchEvent};
+use super::event::SharedEvent;
 use super::events::{Events, Source};
-use super::intervals::{Intervals, KeyRange};
+use super::intervals::KeyRange;
 use super::large::LargeRevision;
-use super::matching::{LargeRevisions, Matches};
-use super::{
-    ALL_WATCHES, Changes, WatchBody, WatchBounds, WatchFilter, WatchRequest, WatchResponse,
-};
+use super::{ALL_WATCHES, WatchBody, WatchBounds, WatchFilter, WatchRequest, WatchResponse};
 
 /// The revision from which a watch continues, and whether the watch is up to date or is catching up
 /// from the MVCC history.
@@ -119,7 +118,8 @@ pub(super) struct Stream {
     queued_bytes: usize,
     /// The number of queued responses without events.
     queued_control_responses: usize,
-    pub(super) cursors: usize,
+    /// The ids of the watches that are behind.
+    pub(super) behind: BTreeSet<i64>,
     pub(super) wants_progress: bool,
     /// The number of responses sent since the stream last read the history for its watches that are
     /// behind.
@@ -176,7 +176,7 @@ impl Stream {
     /// Whether there may be anything to send: a queued response, or a watch that is behind and has
     /// history to read.
     pub(super) fn has_something(&self) -> bool {
-        !self.queue.is_empty() || self.cursors > 0
+        !self.queue.is_empty() || !self.behind.is_empty()
     }
 
     pub(super) fn queue_is_empty(&self) -> bool {
@@ -225,7 +225,7 @@ impl Stream {
         }
         if !has_space && !goes_on {
             watch.position = Position::Cursor { next: revision };
-            self.cursors += 1;
+            self.behind.insert(watch_id);
             return;
         }
         watch.had_events = true;
@@ -261,7 +261,7 @@ impl Stream {
                 views.push(((id, watch.form), events));
             } else {
                 watch.position = Position::Cursor { next: revision };
-                self.cursors += 1;
+                self.behind.insert(id);
             }
         }
         for (watch, events) in views {
@@ -306,7 +306,8 @@ impl Stream {
     /// Whether to read the history now for the watches that are behind. This is done when the queue
     /// is empty, and otherwise at intervals, so that busy up-to-date watches cannot starve them.
     pub(super) fn is_pass_due(&self, bounds: &WatchBounds) -> bool {
-        self.cursors > 0 && (self.queue.is_empty() || self.sent_since_pass >= bounds.pass_interval)
+        !self.behind.is_empty()
+            && (self.queue.is_empty() || self.sent_since_pass >= bounds.pass_interval)
     }
 
     /// Removes and returns the next queued response, or its next fragment.
@@ -349,9 +350,7 @@ impl Stream {
     pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watch> {
         let watch = self.watches.remove(&watch_id)?;
         self.watch_bytes -= watch.bytes();
-        if let Position::Cursor { .. } = watch.position {
-            self.cursors -= 1;
-        }
+        self.behind.remove(&watch_id);
         Some(watch)
     }
 
@@ -362,7 +361,7 @@ impl Stream {
             Position::Live { from } => from <= revision + 1,
             Position::Cursor { .. } => false,
         };
-        self.cursors == 0 && !self.watches.is_empty() && self.watches.values().all(is_there)
+        self.behind.is_empty() && !self.watches.is_empty() && self.watches.values().all(is_there)
     }
 
     /// Queues the response to a pending progress request, if all watches have caught up.
@@ -371,128 +370,5 @@ impl Stream {
             self.wants_progress = false;
             self.push_control(Some(revision), ALL_WATCHES, WatchBody::Progress);
         }
-    }
-
-    /// Reads the history once for all watches that are behind, and queues the changes that were
-    /// found. Removes and returns the watches whose next revision was compacted.
-    pub(super) fn catch_up(
-        &mut self,
-        changes: &Changes,
-        large: &mut LargeRevisions,
-        bounds: &WatchBounds,
-    ) -> Vec<(i64, Watch)> {
-        self.sent_since_pass = 0;
-        let compact_revision = changes.compact_revision();
-        let is_gone = |&(_, next): &(i64, i64)| next < compact_revision;
-        let gone: Vec<i64> = self.cursors().filter(is_gone).map(|(id, _)| id).collect();
-        let mut over = Vec::new();
-        for id in gone {
-            over.extend(self.remove(id).map(|watch| (id, watch)));
-            self.push_control(None, id, WatchBody::Compacted { compact_revision });
-        }
-        let Some(from) = self.cursors().map(|(_, next)| next).min() else { return over };
-        let (mut found, until) = self.search(from, changes, large, bounds);
-        let ids: Vec<i64> = self.cursors().map(|(id, _)| id).collect();
-        for id in ids {
-            let Some(watch) = self.watches.get_mut(&id) else { continue };
-            let Position::Cursor { next } = watch.position else { continue };
-            let reached = next.max(until + 1);
-            watch.position = if reached > changes.revision() {
-                self.cursors -= 1;
-                Position::Live { from: reached }
-            } else {
-                Position::Cursor { next: reached }
-            };
-            if let Some(found) = found.remove(&id) {
-                watch.had_events = true;
-                let form = watch.form;
-                self.add((id, form), until, found, bounds);
-            }
-        }
-        over
-    }
-
-    /// Marks the up-to-date watches that start at or before `revision` as being behind: they will
-    /// read the history from `next`, or from their start if that is later. Used when the changes
-    /// from `next` on were compacted before they could be delivered.
-    pub(super) fn make_cursors(&mut self, next: i64, revision: i64) {
-        for watch in self.watches.values_mut() {
-            if let Position::Live { from } = watch.position
-                && from <= revision
-            {
-                watch.position = Position::Cursor { next: from.max(next) };
-                self.cursors += 1;
-            }
-        }
-    }
-
-    fn cursors(&self) -> impl Iterator<Item = (i64, i64)> + '_ {
-        self.watches.iter().filter_map(|(&id, watch)| match watch.position {
-            Position::Cursor { next } => Some((id, next)),
-            Position::Live { .. } => None,
-        })
-    }
-
-    /// Searches a limited stretch of the history, from the revision `from` on, for the watches that
-    /// are behind. Returns their events by watch id, and the last revision that was searched
-    /// completely. A revision with many changes is handled alone, in a call of its own.
-    fn search(
-        &self,
-        from: i64,
-        changes: &Changes,
-        large: &mut LargeRevisions,
-        bounds: &WatchBounds,
-    ) -> (BTreeMap<i64, Events>, i64) {
-        let mut interested = Intervals::new();
-        for (&id, watch) in &self.watches {
-            if let Position::Cursor { next } = watch.position {
-                interested.insert(&watch.range, (id, next));
-            }
-        }
-        let mut found: BTreeMap<i64, Vec<Arc<WatchEvent>>> = BTreeMap::new();
-        let mut bytes = 0;
-        let mut seen = 0;
-        let mut until = changes.revision();
-        let mut history = changes.from(from).peekable();
-        let mut matches = Matches::new();
-        while let Some(revision) = history.peek().map(|record| record.revision().main) {
-            let is_enough = bytes >= bounds.response_bytes || seen >= bounds.pass_records;
-            let count = if is_enough {
-                None
-            } else {
-                matches.find(revision, &mut history, &interested, bounds)
-            };
-            let Some(count) = count else {
-                if seen == 0 {
-                    let large = large.get(changes, revision, self.wants_previous());
-                    let due = self.cursors().filter(|&(_, next)| next <= revision);
-                    let views =
-                        due.filter_map(|(id, _)| Some((id, self.watches[&id].view(&large)?)));
-                    return (views.collect(), revision);
-                }
-                until = revision - 1;
-                break;
-            };
-            seen += count;
-            let Matches { records, pairs } = &mut matches;
-            pairs.retain(|&((id, next), at)| {
-                next <= revision && self.watches[&id].filter.wants(records[at])
-            });
-            for pairs in pairs.chunk_by(|one, next| one.1 == next.1) {
-                let record = records[pairs[0].1];
-                let is_wanted = pairs.iter().any(|((id, _), _)| self.watches[id].wants_previous());
-                let change = SharedEvent::new(
-                    record,
-                    is_wanted.then(|| changes.previous(record)).flatten().as_ref(),
-                    &changes.values,
-                );
-                for ((id, _), _) in pairs {
-                    let event = change.event(self.watches[id].wants_previous());
-                    bytes += event.bytes();
-                    found.entry(*id).or_default().push(event.clone());
-                }
-            }
-        }
-        (found.into_iter().map(|(id, list)| (id, Events(Source::List(list)))).collect(), until)
     }
 }

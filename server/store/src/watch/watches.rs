@@ -1,8 +1,9 @@
 //! All watches of one member.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::event::SharedEvent;
+use super::history_index::HistoryIndex;
 use super::intervals::{Intervals, KeyRange};
 use super::matching::{LargeRevisions, Matches};
 use super::stream::{Position, Stream, Turn, Watch};
@@ -24,9 +25,12 @@ pub struct Watches {
     /// The approximate size of all queued events, in bytes.
     queued_bytes: usize,
     interested: Intervals<WatchRef>,
+    index: HistoryIndex,
     large: LargeRevisions,
     /// The queue of streams that have something to send; each appears at most once.
     ready: VecDeque<StreamId>,
+    /// The streams that may have a progress request without a response.
+    awaiting_progress: BTreeSet<StreamId>,
 }
 
 impl Watches {
@@ -38,8 +42,10 @@ impl Watches {
             streams: BTreeMap::new(),
             queued_bytes: 0,
             interested: Intervals::new(),
+            index: HistoryIndex::default(),
             large: LargeRevisions::default(),
             ready: VecDeque::new(),
+            awaiting_progress: BTreeSet::new(),
         }
     }
 
@@ -56,7 +62,7 @@ impl Watches {
     /// The number of watches that are behind, and so read their events from the history instead of
     /// receiving them as they are applied.
     pub fn cursors(&self) -> usize {
-        self.streams.values().map(|stream| stream.cursors).sum()
+        self.streams.values().map(|stream| stream.behind.len()).sum()
     }
 
     /// The approximate size of all queued events, in bytes.
@@ -92,6 +98,7 @@ impl Watches {
     pub fn close(&mut self, stream: StreamId) {
         let Some(closed) = self.streams.remove(&stream) else { return };
         self.queued_bytes -= closed.queued_bytes();
+        self.awaiting_progress.remove(&stream);
         for (id, watch) in closed.watches {
             self.interested.remove(&watch.range, (stream, id));
         }
@@ -115,7 +122,7 @@ impl Watches {
                     0 => Position::Live { from: current + 1 },
                     from if from > current => Position::Live { from },
                     next => {
-                        it.cursors += 1;
+                        it.behind.insert(id);
                         Position::Cursor { next }
                     }
                 };
@@ -166,13 +173,16 @@ impl Watches {
     pub fn request_progress(&mut self, stream: StreamId) {
         let Some(it) = self.streams.get_mut(&stream) else { return };
         it.wants_progress = !it.watches.is_empty();
+        self.awaiting_progress.insert(stream);
         it.respond_progress(self.changes.revision());
         self.announce(stream);
     }
 
     /// Reports the current revision to the watches with `progress_notify` that had no events since
-    /// the last call. The caller must call this periodically.
+    /// the last call. The caller must call this periodically. It also frees the index of the
+    /// history, which is needed only while watches catch up.
     pub fn notify_progress(&mut self) {
+        self.index = HistoryIndex::default();
         let revision = self.revision();
         let mut spoken = Vec::new();
         // Skip streams with queued responses: they are not idle, and notifications must not pile up
@@ -211,6 +221,9 @@ impl Watches {
     pub fn on_applied(&mut self, changes: Changes) {
         let seen = self.revision();
         assert!(changes.revision() >= seen, "the state never goes back");
+        if changes.compact_revision() != self.changes.compact_revision() {
+            self.index.drop_below(changes.compact_revision());
+        }
         self.changes = changes;
         if self.changes.compact_revision() > seen + 1 {
             // Changes in between were compacted: watches that needed them will end with a response
@@ -220,11 +233,10 @@ impl Watches {
             self.match_from(seen + 1);
         }
         let revision = self.revision();
-        let asking: Vec<StreamId> =
-            self.streams.iter().filter(|(_, it)| it.wants_progress).map(|(&id, _)| id).collect();
-        for stream in asking {
+        for stream in std::mem::take(&mut self.awaiting_progress) {
             if let Some(it) = self.streams.get_mut(&stream) {
                 it.respond_progress(revision);
+                self.awaiting_progress.extend(it.wants_progress.then_some(stream));
             }
             self.announce(stream);
         }
@@ -336,7 +348,7 @@ impl Watches {
         let it = self.streams.get_mut(&stream)?;
         self.queued_bytes -= it.queued_bytes();
         if it.is_pass_due(&self.bounds) {
-            let over = it.catch_up(&self.changes, &mut self.large, &self.bounds);
+            let over = it.catch_up(&self.changes, &mut self.index, &mut self.large, &self.bounds);
             for (id, watch) in over {
                 self.interested.remove(&watch.range, (stream, id));
             }

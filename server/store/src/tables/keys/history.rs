@@ -65,12 +65,13 @@ impl History {
         let start = Revision { main, sub: 0 };
         // The block that begins before `start` may hold it, or may end before it.
         let first_block = self.sealed.get_prev(&start).map_or(start, |(first, _)| *first);
-        self.sealed
-            .range(first_block..)
-            .map(|(_, block)| block)
-            .chain([&self.tail])
-            .flat_map(|block| block.iter())
-            .skip_while(move |record| record.revision() < start)
+        let mut blocks =
+            self.sealed.range(first_block..).map(|(_, block)| block).chain([&self.tail]);
+        let first = blocks.find_map(|block| {
+            let rest = &block[block.partition_point(|record| record.revision() < start)..];
+            (!rest.is_empty()).then_some(rest)
+        });
+        first.unwrap_or_default().iter().chain(blocks.flat_map(|block| block.iter()))
     }
 
     /// Returns the first MVCC record at or after `start`, together with the rest of its block;
