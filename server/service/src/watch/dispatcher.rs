@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::admission::memory_budget::Reservation;
 use crate::error::Error;
 use crate::metrics::WatchGauges;
+use crate::watch::eager_progress::EagerProgress;
 use crate::watch::hub::{Hub, Outgoing, StreamStatus, WatchCommand};
 use crate::watch::pins::Pins;
 use crate::watch::slot::{ChangesSlot, PublishedChanges};
@@ -63,6 +64,7 @@ pub(crate) struct Dispatcher {
     stopping: watch::Receiver<bool>,
     notify_interval: Duration,
     notify_at: Instant,
+    eager_progress: EagerProgress,
     /// The gauges that the dispatcher updates.
     counted: WatchGauges,
     /// The time of the next update of the `cursors` gauge, the number of watches that are catching
@@ -92,6 +94,7 @@ impl Dispatcher {
             stopping,
             notify_interval,
             notify_at: Instant::now() + notify_interval,
+            eager_progress: EagerProgress::new(),
             counted,
             count_at: None,
         };
@@ -154,6 +157,7 @@ impl Dispatcher {
             .count_at
             .into_iter()
             .chain(self.pins.next_check())
+            .chain(self.eager_progress.next_deadline(self.watches.revision()))
             .fold(self.notify_at, Instant::min);
         tokio::select! {
             reserved = self.commands.recv_many(commands, MAX_COMMANDS) => reserved > 0,
@@ -208,6 +212,7 @@ impl Dispatcher {
             }
             WatchCommand::Progress { stream, permit } => {
                 self.watches.request_progress(stream);
+                self.eager_progress.subscribe(stream, self.watches.revision());
                 self.hold(stream, permit);
             }
             WatchCommand::Writable { stream } => self.fill(stream),
@@ -218,6 +223,7 @@ impl Dispatcher {
 
     fn close(&mut self, stream: StreamId) {
         self.watches.close(stream);
+        self.eager_progress.unsubscribe(stream);
         self.streams.remove(&stream);
         if self.streams.is_empty() {
             self.changes.set_watched(false);
@@ -256,6 +262,7 @@ impl Dispatcher {
 
     fn notify_progress_if_due(&mut self) {
         let now = Instant::now();
+        self.eager_progress.notify_if_due(now, &mut self.watches);
         if self.notify_at <= now {
             self.notify_at = now + self.notify_interval;
             self.watches.notify_progress();
@@ -337,6 +344,40 @@ mod tests {
     use tenure_store::{Command, PutRequest, Store};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_progress_request_is_followed_by_eager_notifications_for_a_second() {
+        let mut store = Store::new();
+        let stopping = watch::Sender::new(false);
+        let long = Duration::from_mins(10);
+        let (dispatcher, hub, slot) =
+            Dispatcher::new(store.changes(), long, stopping.subscribe(), WatchGauges::default());
+        tokio::spawn(dispatcher.run());
+        let (mut requests, mut responses) = hub.open();
+        for progress_notify in [false, true] {
+            requests.ready().await.expect("it is open");
+            requests.create(WatchRequest {
+                key: "k".into(),
+                progress_notify,
+                ..WatchRequest::default()
+            });
+            assert_eq!(responses.next().await.expect("a response").body, WatchBody::Created);
+        }
+        requests.ready().await.expect("it is open");
+        requests.request_progress();
+        for pause_ms in [1, 1, 1, 100, 1000] {
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            let put = Command::put(PutRequest { key: "other".into(), ..PutRequest::default() });
+            store.apply(store.applied_index() + 1, &put).result.expect("a put");
+            slot.publish(store.changes());
+        }
+        let mut seen = Vec::new();
+        while let Ok(Ok(response)) = tokio::time::timeout(long / 2, responses.next()).await {
+            seen.push((response.watch_id, response.revision.expect("progress has a revision")));
+        }
+        // The revisions 3 and 4 share a notification, and 6 comes too late.
+        assert_eq!(seen, [(-1, 1), (1, 2), (1, 4), (1, 5)]);
+    }
 
     #[tokio::test]
     async fn synced_watches_receive_events_that_are_compacted_immediately() {

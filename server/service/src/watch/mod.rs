@@ -4,6 +4,7 @@
 //! through a slot, and commands from the streams through the [`Hub`].
 
 pub(crate) mod dispatcher;
+mod eager_progress;
 mod hub;
 mod pins;
 mod slot;

@@ -25,6 +25,9 @@ pub(super) enum Position {
 /// The memory of a watch besides its keys, in bytes: a measured average that covers its entries in
 /// the stream and in the index of all watches.
 const WATCH_BYTES: usize = 512;
+/// The maximum number of watches of a stream that gets eager progress notifications. Each watch
+/// needs its own, so one request could otherwise cause millions.
+const MAX_EAGER_WATCHES: usize = 16;
 
 /// The state and the options of one watch.
 #[derive(Clone, Debug)]
@@ -362,6 +365,22 @@ impl Stream {
             Position::Cursor { .. } => false,
         };
         self.behind.is_empty() && !self.watches.is_empty() && self.watches.values().all(is_there)
+    }
+
+    /// Reports `revision` to the watches with `progress_notify` that are up to date, unless an
+    /// earlier notification may still be queued.
+    pub(super) fn push_progress(&mut self, revision: i64) {
+        if self.queued_control_responses > 0 || self.watches.len() > MAX_EAGER_WATCHES {
+            return;
+        }
+        let is_due = |watch: &Watch| {
+            watch.progress_notify
+                && matches!(watch.position, Position::Live { from } if from <= revision + 1)
+        };
+        let due = self.watches.iter().filter(|(_, watch)| is_due(watch));
+        for id in due.map(|(&id, _)| id).collect::<Vec<_>>() {
+            self.push_control(Some(revision), id, WatchBody::Progress);
+        }
     }
 
     /// Queues the response to a pending progress request, if all watches have caught up.

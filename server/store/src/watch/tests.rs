@@ -32,6 +32,9 @@ enum Step {
         stream: u64,
     },
     NotifyProgress,
+    NotifyEagerly {
+        stream: u64,
+    },
     /// Reads up to `count` responses from the stream.
     Read {
         stream: u64,
@@ -89,6 +92,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(stream, which)| Step::Cancel { stream, which }),
         1 => stream.clone().prop_map(|stream| Step::RequestProgress { stream }),
         1 => Just(Step::NotifyProgress),
+        2 => stream.clone().prop_map(|stream| Step::NotifyEagerly { stream }),
         6 => (stream, 1..4_usize).prop_map(|(stream, count)| Step::Read { stream, count }),
     ]
 }
@@ -205,6 +209,9 @@ impl Run {
             }
             Step::RequestProgress { stream } => self.watches.request_progress(StreamId(stream)),
             Step::NotifyProgress => self.watches.notify_progress(),
+            Step::NotifyEagerly { stream } => {
+                self.watches.notify_progress_eagerly(StreamId(stream));
+            }
             Step::Read { stream, count } => {
                 for _ in 0..count {
                     match self.watches.next_response(StreamId(stream)) {

@@ -178,6 +178,14 @@ impl Watches {
         self.announce(stream);
     }
 
+    /// Reports the current revision to the stream's watches with `progress_notify`, without waiting
+    /// for the periodic notification. Skips a stream that has many watches, or is not being read.
+    pub fn notify_progress_eagerly(&mut self, stream: StreamId) {
+        let Some(it) = self.streams.get_mut(&stream) else { return };
+        it.push_progress(self.changes.revision());
+        self.announce(stream);
+    }
+
     /// Reports the current revision to the watches with `progress_notify` that had no events since
     /// the last call. The caller must call this periodically. It also frees the index of the
     /// history, which is needed only while watches catch up.
