@@ -56,6 +56,8 @@ pub struct ZooKeeperMetrics {
     pub requests: Counter,
     /// The number of responses and watch events sent to ZooKeeper clients.
     pub responses: Counter,
+    /// The number of connections that were closed because of their unsent watch events.
+    pub slow_watchers: Counter,
 }
 
 impl ZooKeeperMetrics {

@@ -332,6 +332,7 @@ async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() 
         (member.metric("tenure_zookeeper_watches", "").await == 0).then_some(())
     })
     .await;
+    assert_eq!(member.metric("tenure_zookeeper_slow_watchers_total", "").await, 1);
     assert!(crate::process::peak_resident_bytes(member.process().id()) < 500 << 20);
 }
 

@@ -111,6 +111,11 @@ impl Metrics {
                 "Responses and watch events at the ZooKeeper port",
                 &zookeeper.responses,
             ),
+            (
+                "tenure_zookeeper_slow_watchers",
+                "ZooKeeper connections closed because of their unsent watch events",
+                &zookeeper.slow_watchers,
+            ),
             ("tenure_disk_stalls", "WAL writes that took a second or more", &member.disk_stalls),
             (
                 "tenure_client_connections_over_limit",

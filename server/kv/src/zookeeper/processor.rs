@@ -1,18 +1,19 @@
 //! A member's ZooKeeper connections, each with a queue of requests and a queue of output.
 
+mod events;
 mod renewal;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tenure_raft::Time;
 use tenure_store::znodes::{
-    Access, Batch, Change, Connect, Effect, Identity, Outcome, QuotaMode, Readers, Session, Tree,
-    TreeCommand, Write, grace_us, read_ahead,
+    Access, Batch, Connect, Effect, Identity, Node, Outcome, QuotaMode, Session, Tree, TreeCommand,
+    Write, grace_us, read_ahead,
 };
 
 pub use self::renewal::Renewal;
+use super::event_log::{Backlog, EventLog, EventSet};
 use super::reads::ReadContext;
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
 use super::watches::Watches;
@@ -23,18 +24,10 @@ const READ_AHEAD: usize = 128;
 /// request may take the total beyond this size.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 /// Backpressure limit: a connection's requests are not served while this many bytes of its
-/// responses and events wait for `Processor::take_output`.
+/// responses wait for `Processor::take_output`.
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
-/// Limit on the pending watch events of all connections, in bytes. An event is charged for its size
-/// and for the work of triggering it.
-///
-/// Events cannot be delayed by backpressure. Above this limit, a connection that has more than an
-/// equal share of the limit is closed instead. This bounds the memory of events to twice the limit,
-/// and the duration of one [`Processor::advance`] to a fraction of a second.
-const MAX_EVENT_BYTES: usize = 32 << 20;
-/// Divisor for the cost of checking a znode's ACL for a watch event: the ACL's size divided by this
-/// number counts towards `MAX_EVENT_BYTES`.
-const ACL_DISCOUNT: usize = 8;
+/// The size of the watch events after which `Processor::take_output` leaves the rest for later.
+const MAX_TAKEN_EVENT_BYTES: usize = 64 << 10;
 /// Number of watched paths of a closed connection that are removed in one step, which takes about a
 /// millisecond.
 const RELEASED_WATCHES: usize = 1 << 10;
@@ -74,15 +67,16 @@ struct Connection<T> {
     in_flight: Option<InFlight>,
     /// The time at which the latest confirmed renewal of the session was proposed.
     renewed_at: Time,
-    output: Vec<Output<T>>,
+    /// The responses, each with the position in the event log before which all events precede it.
+    output: VecDeque<(u64, Output<T>)>,
     output_bytes: usize,
     /// Upper bounds on the memory of the znodes that this connection's responses refer to. Element
     /// 0 covers the responses that wait in `output`, and element 1 those that `take_output`
     /// returned last.
     pinned: [Pinned; 2],
-    /// The cost of this connection's watch events since the last `take_output`, in bytes. It counts
-    /// towards `MAX_EVENT_BYTES`, the limit on the pending events of all connections.
-    event_bytes: usize,
+    backlog: Backlog,
+    /// The work for this connection's watch events since the last `take_output`.
+    event_steps: usize,
     is_closed: bool,
 }
 
@@ -104,8 +98,7 @@ pub struct Usage {
     pub requests: usize,
     /// The total size of the requests that have no response yet, in bytes.
     pub request_bytes: usize,
-    /// The size of the connection's watches and of the events that the caller has not taken yet, in
-    /// bytes.
+    /// The size of the connection's watches, in bytes.
     pub watch_bytes: usize,
     /// Whether the connection produces no further output. The caller must close the socket after
     /// sending the remaining output.
@@ -126,7 +119,12 @@ pub struct Processor<T> {
     by_session: BTreeMap<i64, u64>,
     watches: Watches,
     ready: BTreeSet<u64>,
-    event_bytes: usize,
+    events: EventLog,
+    /// The sum of the connections' `event_steps`.
+    event_steps: usize,
+    /// The events that are in no backlog yet, grouped by ACL, each group with one of its znodes.
+    unassigned: Vec<(Node, EventSet)>,
+    slow_watchers: Vec<u64>,
     linearizable_reads: bool,
     quota_mode: QuotaMode,
 }
@@ -141,7 +139,10 @@ impl<T> Processor<T> {
             by_session: BTreeMap::new(),
             watches: Watches::default(),
             ready: BTreeSet::new(),
-            event_bytes: 0,
+            events: EventLog::default(),
+            event_steps: 0,
+            unassigned: Vec::new(),
+            slow_watchers: Vec::new(),
             linearizable_reads,
             quota_mode: QuotaMode::Counted,
         }
@@ -186,7 +187,7 @@ impl<T> Processor<T> {
             |connection| Usage {
                 requests: connection.queue.len(),
                 request_bytes: connection.queued_bytes,
-                watch_bytes: connection.event_bytes + self.watches.bytes_of(id),
+                watch_bytes: self.watches.bytes_of(id),
                 is_closed: connection.is_closed,
             },
         )
@@ -220,10 +221,11 @@ impl<T> Processor<T> {
             queued_bytes: 0,
             in_flight: Some(InFlight { requests: 0, since: now, time_ms: 0, has_writes: true }),
             renewed_at: now,
-            output: Vec::new(),
+            output: VecDeque::new(),
             output_bytes: 0,
             pinned: Default::default(),
-            event_bytes: 0,
+            backlog: Backlog::default(),
+            event_steps: 0,
             is_closed: false,
         };
         self.connections.insert(connect.connection, connection);
@@ -272,7 +274,13 @@ impl<T> Processor<T> {
             && connection.queue.front().is_some_and(is_local)
         {
             let identities = connection.queue[0].identities.clone();
-            connection.serve_read(id, &self.tree, &mut self.watches, &mut Access::new(&identities));
+            connection.serve_read(
+                id,
+                self.events.end(),
+                &self.tree,
+                &mut self.watches,
+                &mut Access::new(&identities),
+            );
             has_served = true;
         }
         // Renew the session of an active reader ahead of time, so that its reads never have to
@@ -304,14 +312,41 @@ impl<T> Processor<T> {
         Some((TreeCommand::Batch(batch), bytes))
     }
 
-    /// Removes and returns the output that is to be sent on connection `id`.
+    /// Removes and returns the next output that is to be sent on connection `id`.
     pub fn take_output(&mut self, id: u64) -> Vec<Output<T>> {
         let Some(connection) = self.connections.get_mut(&id) else { return Vec::new() };
-        self.event_bytes -= std::mem::take(&mut connection.event_bytes);
-        connection.output_bytes = 0;
-        connection.pinned =
-            [Pinned { bytes: 0, since: self.tree.replaced_bytes() }, connection.pinned[0]];
-        std::mem::take(&mut connection.output)
+        self.event_steps -= std::mem::take(&mut connection.event_steps);
+        let mut taken = Vec::with_capacity(connection.output.len());
+        let mut event_bytes = 0;
+        while event_bytes < MAX_TAKEN_EVENT_BYTES {
+            let before = connection.output.front().map_or(u64::MAX, |(position, _)| *position);
+            if let Some(event) = self.events.pop(&mut connection.backlog, before) {
+                let event = Output::Event { zxid: event.zxid, event: event.kind, path: event.path };
+                event_bytes += event.cost_bytes();
+                taken.push(event);
+            } else if let Some((_, response)) = connection.output.pop_front() {
+                taken.push(response);
+            } else {
+                break;
+            }
+        }
+        connection.pinned[1] = connection.pinned[0];
+        if connection.output.is_empty() {
+            connection.output.shrink_to(4);
+            connection.output_bytes = 0;
+            connection.pinned[0] = Pinned { bytes: 0, since: self.tree.replaced_bytes() };
+        }
+        taken
+    }
+
+    /// Closes connection `id`, and discards its output.
+    fn abort(&mut self, id: u64) {
+        self.close(id);
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.output.clear();
+            self.event_steps -= std::mem::take(&mut connection.event_steps);
+            self.events.discard(std::mem::take(&mut connection.backlog));
+        }
     }
 
     /// Closes connection `id`, dropping its queued requests. Its pending output can still be taken,
@@ -340,9 +375,8 @@ impl<T> Processor<T> {
 
     /// Removes connection `id` with all its watches and pending output.
     pub fn remove(&mut self, id: u64) {
-        self.close(id);
+        self.abort(id);
         self.watches.remove_some(id, usize::MAX);
-        self.take_output(id);
         self.connections.remove(&id);
         self.ready.remove(&id);
     }
@@ -358,6 +392,7 @@ impl<T> Processor<T> {
             self.on_outcome(outcome);
             zxid = outcome.zxids.1;
         }
+        self.assign_events();
         self.check_continuity(zxid, tree.zxid());
         self.tree = Arc::new(tree);
     }
@@ -376,6 +411,7 @@ impl<T> Processor<T> {
     /// moved to other members. Clients recover from both by reconnecting.
     fn check_continuity(&mut self, reached: i64, next: i64) {
         if reached != next {
+            self.assign_events();
             for id in self.by_session.values().copied().collect::<Vec<_>>() {
                 self.close(id);
             }
@@ -405,14 +441,13 @@ impl<T> Processor<T> {
             match effect {
                 Effect::Changed(change) => self.trigger(change),
                 Effect::Attached(Session { id, .. }) | Effect::Ended(id) => {
+                    self.assign_events();
                     if let Some(&connection) = self.by_session.get(id) {
                         self.close(connection);
                     }
                 }
-                Effect::Refused(_)
-                | Effect::Done { .. }
-                | Effect::OverQuota(_)
-                | Effect::Barrier(_) => {}
+                Effect::Refused(_) | Effect::Barrier(_) => self.assign_events(),
+                Effect::Done { .. } | Effect::OverQuota(_) => {}
             }
             if let Some(id) = proposer {
                 self.respond(id, effect, &mut access);
@@ -436,76 +471,44 @@ impl<T> Processor<T> {
         let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else {
             return;
         };
+        let position = self.events.end();
         match effect {
             Effect::Attached(session) => {
                 connection.session = Some(*session);
-                connection.send(Output::Connected(Ok(*session)));
+                connection.send(position, Output::Connected(Ok(*session)));
                 self.by_session.insert(session.id, id);
             }
             Effect::Refused(refusal) => {
                 if connection.session.is_none() {
-                    connection.send(Output::Connected(Err(*refusal)));
+                    connection.send(position, Output::Connected(Err(*refusal)));
                 }
                 self.close(id);
             }
             Effect::Done { zxid, result } => {
                 let tag = connection.pop().tag;
-                connection.send(Output::Response {
-                    tag,
-                    zxid: *zxid,
-                    result: Response::from_write(result),
-                });
+                connection.send(
+                    position,
+                    Output::Response { tag, zxid: *zxid, result: Response::from_write(result) },
+                );
             }
             Effect::Barrier(tree) => {
                 while connection.in_flight.is_some_and(|it| it.requests > 0)
                     && matches!(connection.queue[0].request, Request::Read(_))
                 {
-                    connection.serve_read(id, tree, &mut self.watches, access);
+                    connection.serve_read(id, position, tree, &mut self.watches, access);
                 }
             }
             Effect::Changed(_) | Effect::Ended(_) | Effect::OverQuota(_) => {}
         }
     }
-
-    fn trigger(&mut self, Change { zxid, event, node }: &Change) {
-        let mut path = None;
-        let mut readers = None;
-        let share_bytes = MAX_EVENT_BYTES / self.connections.len().max(1);
-        for watches in self.watches.trigger(node.path(), *event).chunk_by(u64::eq) {
-            let id = watches[0];
-            let connection = self.connections.get_mut(&id).expect("a watch has a connection");
-            if connection.is_closed {
-                self.release_watches(id);
-                continue;
-            }
-            if self.event_bytes > MAX_EVENT_BYTES && connection.event_bytes > share_bytes {
-                self.take_output(id);
-                self.close(id);
-                continue;
-            }
-            let path = path.get_or_insert_with(|| Bytes::copy_from_slice(node.path())).clone();
-            let output = Output::Event { zxid: *zxid, event: *event, path };
-            // Charge for the CPU time of each watch and of the ACL check, even if the ACL denies
-            // the event.
-            let bytes = output.cost_bytes()
-                + (watches.len() - 1) * QUEUED_BYTES
-                + node.acl_bytes() / ACL_DISCOUNT;
-            // As in ZooKeeper, a one-shot watch is consumed even if the ACL denies the event.
-            if readers.get_or_insert_with(|| Readers::new(node)).include(&connection.identities) {
-                connection.send(output);
-            }
-            connection.event_bytes += bytes;
-            self.event_bytes += bytes;
-            self.ready.insert(id);
-        }
-    }
 }
 
 impl<T> Connection<T> {
-    fn send(&mut self, output: Output<T>) {
+    /// Queues `output` behind the events below `position`.
+    fn send(&mut self, position: u64, output: Output<T>) {
         self.output_bytes += output.cost_bytes();
         self.pinned[0].bytes += output.pinned_bytes();
-        self.output.push(output);
+        self.output.push_back((position, output));
     }
 
     fn pop(&mut self) -> Pending<T> {
@@ -521,6 +524,7 @@ impl<T> Connection<T> {
     fn serve_read(
         &mut self,
         id: u64,
+        position: u64,
         tree: &Arc<Tree>,
         watches: &mut Watches,
         access: &mut Access<'_>,
@@ -537,9 +541,9 @@ impl<T> Connection<T> {
         let result = reading.serve(read);
         self.output_bytes += reading.access.checked_bytes() - checked_bytes;
         for (event, path) in reading.missed {
-            self.send(Output::Event { zxid: -1, event, path });
+            self.send(position, Output::Event { zxid: -1, event, path });
         }
-        self.send(Output::Response { tag, zxid: tree.zxid(), result });
+        self.send(position, Output::Response { tag, zxid: tree.zxid(), result });
     }
 
     /// Moves the writes of the oldest requests into a list for one log entry. Each run of reads is

@@ -50,6 +50,22 @@ impl Member {
         self.processor.take_output(id);
     }
 
+    /// Takes all output of a connection, and returns the zxids of its events.
+    fn events(&mut self, id: u64) -> Vec<i64> {
+        let batches = std::iter::repeat_with(|| self.processor.take_output(id));
+        let outputs = batches.take_while(|batch| !batch.is_empty()).flatten();
+        outputs
+            .filter_map(|it| if let Output::Event { zxid, .. } = it { Some(zxid) } else { None })
+            .collect()
+    }
+
+    fn watch_all(&mut self, id: u64) {
+        self.call(
+            id,
+            Request::Read(Read::AddWatch { path: "/".into(), kind: WatchKinds::RECURSIVE }),
+        );
+    }
+
     fn watch(&mut self, path: String) {
         self.call(
             WATCHER,
@@ -57,9 +73,9 @@ impl Member {
         );
     }
 
-    fn create(&mut self, path: &'static str, acl: Acl) {
+    fn create(&mut self, path: &str, acl: Acl) {
         let create = Op::Create {
-            path: path.into(),
+            path: path.to_owned().into(),
             data: None,
             acl,
             kind: Kind::Persistent,
@@ -82,33 +98,83 @@ fn the_watches_of_a_closed_connection_are_removed_in_steps_and_trigger_nothing()
     assert_eq!(member.processor.watch_count(), 0);
 }
 
-#[test]
-fn events_that_an_acl_denies_count_towards_the_limit() {
-    let mut member = Member::new();
-    member.watch("/a".to_owned());
-    let before = member.processor.usage(WATCHER).watch_bytes;
-    member.create("/a", Acl::new(vec![AclEntry { perms: perms::WRITE, ..AclEntry::OPEN }; 1_000]));
-    assert!(member.processor.usage(WATCHER).watch_bytes > before + 800);
-    assert!(member.processor.take_output(WATCHER).is_empty());
-    assert_eq!(member.processor.usage(WATCHER).watch_bytes, before);
+fn set_data(path: &str) -> Op {
+    Op::SetData { path: path.to_owned().into(), data: None, version: -1 }
 }
 
 #[test]
-fn many_watchers_share_one_limit_on_events() {
+fn an_acl_denies_only_the_events_of_its_own_znodes() {
     let mut member = Member::new();
     member.create("/a", Acl::default());
-    for id in 3..1_000 {
+    member.create("/b", Acl::new(vec![AclEntry { perms: perms::WRITE, ..AclEntry::OPEN }; 1_000]));
+    member.watch_all(WATCHER);
+    member.call(WRITER, Request::Write(Write::One(set_data("/b"))));
+    member.call(
+        WRITER,
+        Request::Write(Write::Multi(["/b", "/a", "/b", "/b", "/a"].map(set_data).into())),
+    );
+    assert_eq!(member.events(WATCHER).len(), 2);
+}
+
+#[test]
+fn events_that_an_acl_denies_count_as_work() {
+    let mut member = Member::new();
+    member.create("/a", Acl::new(vec![AclEntry { perms: perms::WRITE, ..AclEntry::OPEN }; 2_000]));
+    for id in 3..300 {
         member.connect(id);
-        member.call(
-            id,
-            Request::Read(Read::AddWatch { path: "/a".into(), kind: WatchKinds::PERSISTENT }),
-        );
+        member.watch_all(id);
     }
-    let set = Op::SetData { path: "/a".into(), data: None, version: -1 };
-    member.call(WRITER, Request::Write(Write::Multi(vec![set; 1_000])));
-    let events: usize = (3..1_000).map(|id| member.processor.take_output(id).len()).sum();
-    assert!(events < 450_000, "{events}");
+    member.call(WRITER, Request::Write(Write::Multi(vec![set_data("/a"); 200])));
+    assert!(!member.processor.take_slow_watchers().is_empty());
     assert!(!member.processor.usage(WRITER).is_closed);
+}
+
+#[test]
+fn a_burst_reaches_all_watchers() {
+    let mut member = Member::new();
+    member.create("/a", Acl::default());
+    member.call(WATCHER, Request::Read(Read::GetData { path: "/a".into(), watch: true }));
+    for id in 3..63 {
+        member.connect(id);
+        member.watch_all(id);
+    }
+    member.call(WRITER, Request::Write(Write::Multi(vec![set_data("/a"); 5_000])));
+    assert!((3..63).all(|id| member.events(id).len() == 5_000));
+    assert_eq!(member.events(WATCHER).len(), 1);
+}
+
+#[test]
+fn the_events_of_pipelined_writes_alternate_with_their_responses() {
+    let mut member = Member::new();
+    member.watch_all(WRITER);
+    for _ in 0..100 {
+        member.processor.push(WRITER, (), Request::Write(Write::One(set_data("/"))), 0);
+    }
+    let (command, _) = member.processor.poll(WRITER, Time(0), 0).expect("a batch");
+    member.apply(command);
+    let output = member.processor.take_output(WRITER);
+    assert!(
+        output.iter().map(|it| matches!(it, Output::Event { .. })).eq([true, false].repeat(100))
+    );
+}
+
+#[test]
+fn only_a_watcher_that_falls_behind_the_limit_is_closed() {
+    const STALLED: u64 = 3;
+    let mut member = Member::new();
+    let path = format!("/{}", "p".repeat(100 << 10));
+    member.create(&path, Acl::default());
+    member.connect(STALLED);
+    member.watch_all(STALLED);
+    member.watch_all(WATCHER);
+    for (count, closed) in [(60, &[][..]), (10, &[STALLED])] {
+        for _ in 0..count {
+            member.call(WRITER, Request::Write(Write::Multi(vec![set_data(&path); 10])));
+            assert_eq!(member.events(WATCHER).len(), 10);
+        }
+        assert_eq!(member.processor.take_slow_watchers(), closed);
+    }
+    assert!(member.processor.usage(STALLED).is_closed && member.events(STALLED).is_empty());
 }
 
 #[test]

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use tenure_store::znodes::{EventType, parent_path};
 
+use super::event_log::EventSet;
+
 /// Estimated memory overhead of a watch, excluding its path.
 const WATCH_BYTES: usize = 160;
 
@@ -54,6 +56,8 @@ pub(super) struct Watches {
     /// The number of recursive watches. While it is zero, a change needs no lookup of the znode's
     /// ancestors.
     recursive: usize,
+    /// The events that are marked and not fired yet, for each watched path and each kind of watch.
+    marked: BTreeMap<Arc<[u8]>, [EventSet; 4]>,
 }
 
 impl Watches {
@@ -100,37 +104,56 @@ impl Watches {
         false
     }
 
-    /// Triggers the watches that match `event` on `path`, and removes the one-shot watches among
-    /// them.
-    ///
-    /// Returns the ids of the connections to notify, in ascending order. An id appears once for
-    /// each of its watched paths that matches.
-    pub(super) fn trigger(&mut self, path: &[u8], event: EventType) -> Vec<u64> {
-        let mut connections = Vec::new();
-        let triggered = WatchKinds::triggered_by(event);
-        for (connection, kinds) in
-            self.by_path.get(path).cloned().unwrap_or_default().into_iter().rev()
-        {
-            if kinds & triggered != 0 {
-                connections.push(connection);
-            }
-            if kinds & triggered & WatchKinds::ONE_SHOT != 0 {
-                self.set(connection, path, kinds & !(triggered & WatchKinds::ONE_SHOT));
-            }
-        }
+    /// Notes that `event`, a change of `path`, triggers watches. Returns false if there are none.
+    /// The cost does not depend on the number of watchers.
+    pub(super) fn mark(&mut self, path: &[u8], kind: EventType, event: EventSet) -> bool {
+        let triggered = WatchKinds::triggered_by(kind);
+        let mut is_watched = self.mark_path(path, triggered, event);
         let mut below = path;
         while self.recursive > 0 && triggered & WatchKinds::RECURSIVE.0 != 0 && below != b"/" {
             let Some(ancestor) = parent_path(below) else { break };
-            let watchers = self.by_path.get(ancestor).into_iter().flatten();
-            connections.extend(
-                watchers
-                    .filter(|(_, kinds)| kinds & WatchKinds::RECURSIVE.0 != 0)
-                    .map(|(id, _)| id),
-            );
+            is_watched |= self.mark_path(ancestor, WatchKinds::RECURSIVE.0, event);
             below = ancestor;
         }
-        connections.sort_unstable();
-        connections
+        is_watched
+    }
+
+    fn mark_path(&mut self, path: &[u8], kinds: u8, event: EventSet) -> bool {
+        let Some((path, _)) = self.by_path.get_key_value(path) else { return false };
+        for (bit, events) in self.marked.entry(path.clone()).or_default().iter_mut().enumerate() {
+            if kinds & (1 << bit) != 0 {
+                *events |= event;
+            }
+        }
+        true
+    }
+
+    /// Returns the marked events of each connection, and removes the one-shot watches that they
+    /// trigger. A connection appears once for each of its watched paths that matches.
+    pub(super) fn fire(&mut self) -> Vec<(u64, EventSet)> {
+        let mut fired = Vec::new();
+        for (path, by_kind) in std::mem::take(&mut self.marked) {
+            for (connection, kinds) in self.by_path[&path].clone().into_iter().rev() {
+                let mut events = 0;
+                let mut consumed = 0;
+                for (bit, marked) in by_kind.into_iter().enumerate().filter(|&(_, it)| it != 0) {
+                    let kind = kinds & (1 << bit);
+                    if kind & WatchKinds::ONE_SHOT != 0 {
+                        events |= 1 << marked.trailing_zeros();
+                        consumed |= kind;
+                    } else if kind != 0 {
+                        events |= marked;
+                    }
+                }
+                if consumed != 0 {
+                    self.set(connection, &path, kinds & !consumed);
+                }
+                if events != 0 {
+                    fired.push((connection, events));
+                }
+            }
+        }
+        fired
     }
 
     fn kinds(&self, connection: u64, path: &[u8]) -> u8 {

@@ -97,7 +97,8 @@ impl Report {
         self.put("local_sessions", 0);
         self.put("uptime", server.started.elapsed().as_millis());
         self.put("connection_rejected", connections.over_limit.get());
-        self.put("connection_drop_count", connections.memory_evictions.get());
+        let slow_watchers = server.service.metrics().zookeeper.slow_watchers.get();
+        self.put("connection_drop_count", connections.memory_evictions.get() + slow_watchers);
         self.put("auth_failed_count", statistics.failed_logins);
         self.put("response_bytes", statistics.response_bytes.sum);
         self.put_sizes("client_response_size", statistics.response_bytes);

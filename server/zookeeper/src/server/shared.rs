@@ -49,6 +49,7 @@ pub(super) struct State {
     pub(super) statistics: Statistics,
     pub(super) refusals: LogThrottle,
     excesses: LogThrottle,
+    slow_watchers: LogThrottle,
 }
 
 /// The part of a connection's state that other tasks use: its wake-up signal and its statistics.
@@ -128,6 +129,19 @@ impl State {
         }
     }
 
+    /// Logs and counts the connections that were closed because of their unsent watch events.
+    fn report_slow_watchers(&mut self, service: &Service) {
+        for id in self.processor.take_slow_watchers() {
+            service.metrics().zookeeper.slow_watchers.inc();
+            if let Some(peer) = self.peers.get(&id)
+                && let Some(times) = self.slow_watchers.record()
+            {
+                let address = peer.remote;
+                tracing::warn!(%address, times, "closed a ZooKeeper watcher that is far behind");
+            }
+        }
+    }
+
     /// Wakes the task of each connection for which the request processor has new work or output.
     fn wake(&mut self) {
         for id in self.processor.take_ready() {
@@ -140,8 +154,16 @@ impl Server {
     pub(super) fn new(service: Service, options: Options, port: u16) -> Server {
         let mut processor = Processor::new(Tree::default(), options.linearizable_reads);
         processor.enforce_quotas(options.enforce_quota);
-        let (peers, last_id, statistics, refusals, excesses) = Default::default();
-        let state = Mutex::new(State { processor, peers, last_id, statistics, refusals, excesses });
+        let (peers, last_id, statistics, refusals, excesses, slow_watchers) = Default::default();
+        let state = Mutex::new(State {
+            processor,
+            peers,
+            last_id,
+            statistics,
+            refusals,
+            excesses,
+            slow_watchers,
+        });
         Server { service, options: Arc::new(options), port, started: Instant::now(), state }
     }
 
@@ -212,6 +234,7 @@ impl Server {
                     let before = state.processor.tree().clone();
                     state.processor.advance(batch.iter().flat_map(TreeUpdate::outcomes), tree);
                     batch.iter().flat_map(TreeUpdate::outcomes).for_each(|it| state.on_outcome(it));
+                    state.report_slow_watchers(&self.service);
                     state.wake();
                     before
                 };

@@ -255,9 +255,9 @@ pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
             proposals.insert(replica.propose(now, &Proposal(Command::Znodes(command))), connection);
             has_proposed = true;
         }
-        packets.extend(
-            processor.take_output(connection).into_iter().map(|output| (connection, Some(output))),
-        );
+        let batches = std::iter::repeat_with(|| processor.take_output(connection));
+        let outputs = batches.take_while(|batch| !batch.is_empty()).flatten();
+        packets.extend(outputs.map(|output| (connection, Some(output))));
         if processor.usage(connection).is_closed {
             processor.remove(connection);
             packets.push((connection, None));

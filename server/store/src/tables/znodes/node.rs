@@ -208,6 +208,11 @@ impl Node {
         acl::entries(self.encoded_acl())
     }
 
+    /// Whether `other` has the same ACL as this znode.
+    pub fn has_same_acl(&self, other: &Node) -> bool {
+        self.encoded_acl() == other.encoded_acl()
+    }
+
     /// The encoded size of the znode's ACL, in bytes. [`Node::permits`] takes time in proportion to
     /// it.
     pub fn acl_bytes(&self) -> usize {
