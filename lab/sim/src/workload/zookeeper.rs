@@ -152,7 +152,7 @@ impl ZooKeeperClient {
             return (vec![Frame::Close], true);
         }
         if link.is_open && self.behavior != Behavior::Busy {
-            return (vec![Frame::Request(Request::Read(Read::Reply(Ok(()))))], false);
+            return (vec![Frame::Request(Request::Read(Read::Ping))], false);
         }
         if !link.is_open || link.in_flight >= MAX_IN_FLIGHT {
             return (Vec::new(), false);
@@ -188,9 +188,9 @@ impl ZooKeeperClient {
             12..15 => Read::GetData { path, watch },
             15..17 => Read::GetChildren { path, watch },
             17 => Read::Sync,
-            18 if watch => Read::Reply(Ok(())),
+            18 if watch => Read::Ping,
             18 => Read::AddWatch { path, kind: WatchKinds::PERSISTENT },
-            _ if watch => Read::Reply(Ok(())),
+            _ if watch => Read::Ping,
             _ => Read::AddWatch { path, kind: WatchKinds::RECURSIVE },
         })
     }

@@ -47,7 +47,7 @@ pub(super) struct ZooKeeperPort {
     /// The pending request that renews ZooKeeper sessions, if any. It is proposed with
     /// `Replica::extend_timers`, so it does not wait for a disk write.
     pub(super) renewal: Option<(RequestId, tenure_kv::zookeeper::Renewal)>,
-    /// The connections that have received a frame since they were last served.
+    /// The connections that have received a frame since they were last served, or whose ping waits.
     pub(super) ready: Vec<u64>,
 }
 

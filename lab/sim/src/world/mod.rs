@@ -208,7 +208,11 @@ impl Workload for KvWorkload {
     }
 
     fn next_deadline(front_end: &FrontEnd) -> Time {
-        front_end.renewals.next_deadline()
+        let pings = front_end
+            .zookeeper
+            .iter()
+            .flat_map(|port| port.ready.iter().filter_map(|&id| port.processor.usage(id).poll_at));
+        pings.fold(front_end.renewals.next_deadline(), Time::min)
     }
 
     fn installed_bytes(replica: &Hosted<Kv>) -> u64 {

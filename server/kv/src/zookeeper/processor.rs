@@ -1,6 +1,7 @@
 //! A member's ZooKeeper connections, each with a queue of requests and a queue of output.
 
 mod events;
+mod pings;
 mod renewal;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -67,6 +68,8 @@ struct Connection<T> {
     in_flight: Option<InFlight>,
     /// The time at which the latest confirmed renewal of the session was proposed.
     renewed_at: Time,
+    /// The time until which the only queued request, a ping, waits for those of other sessions.
+    ping_due: Option<Time>,
     /// The responses, each with the position in the event log before which all events precede it.
     output: VecDeque<(u64, Output<T>)>,
     output_bytes: usize,
@@ -100,6 +103,8 @@ pub struct Usage {
     pub request_bytes: usize,
     /// The size of the connection's watches, in bytes.
     pub watch_bytes: usize,
+    /// The time at which the caller must [poll](Processor::poll) the connection again.
+    pub poll_at: Option<Time>,
     /// Whether the connection produces no further output. The caller must close the socket after
     /// sending the remaining output.
     pub is_closed: bool,
@@ -188,6 +193,7 @@ impl<T> Processor<T> {
                 requests: connection.queue.len(),
                 request_bytes: connection.queued_bytes,
                 watch_bytes: self.watches.bytes_of(id),
+                poll_at: connection.ping_due,
                 is_closed: connection.is_closed,
             },
         )
@@ -221,6 +227,7 @@ impl<T> Processor<T> {
             queued_bytes: 0,
             in_flight: Some(InFlight { requests: 0, since: now, time_ms: 0, has_writes: true }),
             renewed_at: now,
+            ping_due: None,
             output: VecDeque::new(),
             output_bytes: 0,
             pinned: Default::default(),
@@ -287,7 +294,8 @@ impl<T> Processor<T> {
         // wait.
         let needs_renewal = has_served && age_us >= grace_us / 2;
         let has_work = !connection.queue.is_empty() && connection.output_bytes < MAX_OUTPUT_BYTES;
-        if connection.in_flight.is_some() || !has_work && !needs_renewal {
+        let is_deferred = connection.defer_ping(now, session);
+        if is_deferred || connection.in_flight.is_some() || !has_work && !needs_renewal {
             return None;
         }
         let (writes, requests, bytes) =
@@ -356,6 +364,7 @@ impl<T> Processor<T> {
             return;
         };
         connection.is_closed = true;
+        connection.ping_due = None;
         connection.queue = VecDeque::new();
         connection.queued_bytes = 0;
         if let Some(session) = connection.session {

@@ -67,7 +67,7 @@ impl ReadContext<'_, '_> {
                 self.set_watches(*watches);
                 Response::Empty
             }
-            Read::Sync => Response::Empty,
+            Read::Sync | Read::Ping => Response::Empty,
             Read::Reply(result) => result.map(|()| Response::Empty)?,
         })
     }

@@ -25,7 +25,9 @@ impl Request {
     pub(super) fn is_local(&self, linearizable_reads: bool) -> bool {
         match self {
             Request::Write(_) | Request::Read(Read::Sync) => false,
-            Request::Read(read) => !linearizable_reads || matches!(read, Read::Reply(_)),
+            Request::Read(read) => {
+                !linearizable_reads || matches!(read, Read::Ping | Read::Reply(_))
+            }
         }
     }
 }
@@ -58,7 +60,9 @@ pub enum Read {
     SetWatches(Box<SetWatches>),
     /// Waits until this member has applied everything that was committed before the request.
     Sync,
-    /// A request, such as a ping, whose result is already known. It is queued only to keep the
+    /// Keeps the session alive. No application waits for the response.
+    Ping,
+    /// A request, such as a login, whose result is already known. It is queued only to keep the
     /// responses in order.
     Reply(Result<(), Code>),
 }

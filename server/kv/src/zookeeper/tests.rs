@@ -220,3 +220,19 @@ fn an_entry_has_at_most_one_write_that_adds_a_quota() {
         assert_eq!(member.processor.take_output(WRITER).len(), responses);
     }
 }
+
+#[test]
+fn lone_pings_are_proposed_together_but_delay_no_other_request() {
+    let mut member = Member::new();
+    member.connect(3);
+    let mut send = |id, read, at_ms: u64| {
+        member.processor.push(id, (), Request::Read(read), 0);
+        member.processor.poll(id, Time(at_ms * 1000), 0).is_some()
+    };
+    assert!(!send(1, Read::Ping, 1340) && !send(2, Read::Ping, 1400));
+    assert!(!send(3, Read::Ping, 1340) && send(3, Read::Sync, 1341));
+    let due = member.processor.usage(1).poll_at.expect("its ping waits");
+    assert!(due < Time(1_500_000));
+    assert!([1, 2].into_iter().all(|id| member.processor.poll(id, due.after(1), 0).is_some()));
+    assert!((1..=3).all(|id| member.processor.usage(id).poll_at.is_none()));
+}

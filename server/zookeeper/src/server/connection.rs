@@ -284,6 +284,7 @@ impl Connection {
                 .map_err(io::Error::other)?;
             let deadline =
                 if let Stage::Closed(deadline) = self.stage { Some(deadline) } else { None };
+            let poll_at = usage.poll_at.map(|at| self.server.started + Duration::from_micros(at.0));
             let Connection { proposal, out, sent_bytes, input, ready, .. } = self;
             tokio::select! {
                 biased;
@@ -303,6 +304,9 @@ impl Connection {
                     }
                 }
                 () = ready.notified() => {}
+                () = async {
+                    sleep_until(poll_at.expect("there is one")).await;
+                }, if poll_at.is_some() => {}
                 () = async { sleep(STALL).await }, if !is_idle => {}
                 () = async {
                     sleep_until(deadline.expect("there is one")).await;

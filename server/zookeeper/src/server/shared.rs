@@ -95,6 +95,12 @@ impl State {
                 let xid = if tag.xid < 0 { peer.last.xid } else { tag.xid };
                 let latency_us = now.since_us(*arrived);
                 let statistics = &mut self.statistics;
+                peer.last =
+                    LastResponse { opcode: tag.opcode, xid, zxid: *zxid, time_ms, latency_us };
+                // Pings are delayed on purpose.
+                if tag.opcode == opcode::PING {
+                    continue;
+                }
                 statistics.latency_us.record(latency_us);
                 match tag.opcode {
                     opcode::AUTH | opcode::SASL => {
@@ -106,8 +112,6 @@ impl State {
                     _ => statistics.read_latency_us.record(latency_us),
                 }
                 peer.latency_us.record(latency_us);
-                peer.last =
-                    LastResponse { opcode: tag.opcode, xid, zxid: *zxid, time_ms, latency_us };
             }
         }
     }

@@ -318,19 +318,18 @@ impl Decoder<'_> {
                 }
                 Read::SetWatches(Box::new(it))
             }
+            opcode::PING => {
+                self.tag.xid = -2;
+                Read::Ping
+            }
             _ => Read::Reply(self.stateless()?),
         })
     }
 
-    /// Handles a request that does not need the tree, such as a ping or authentication, and returns
-    /// its result.
+    /// Handles a request that does not need the tree, such as a login, and returns its result.
     fn stateless(&mut self) -> Option<Result<(), Code>> {
         let Decoder { reader, auth, tag, .. } = self;
         let result = match tag.opcode {
-            opcode::PING => {
-                tag.xid = -2;
-                Ok(())
-            }
             opcode::AUTH => {
                 let _type = reader.int()?;
                 let scheme = reader.bytes()?;

@@ -280,8 +280,8 @@ impl Connection {
                         .into_iter()
                         .map(|(event, path)| (-1, event, path)),
                 );
-                let is_fresh = matches!(read, Read::Sync)
-                    || is_linearizable && !matches!(read, Read::Reply(_));
+                let is_fresh =
+                    matches!(read, Read::Sync) || is_linearizable && !matches!(read, Read::Ping);
                 require(SYNC, !is_fresh || zxid >= committed, || {
                     format!("{}, and {committed} was committed before", what())
                 })?;

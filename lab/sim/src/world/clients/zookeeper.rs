@@ -258,7 +258,9 @@ pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
         let batches = std::iter::repeat_with(|| processor.take_output(connection));
         let outputs = batches.take_while(|batch| !batch.is_empty()).flatten();
         packets.extend(outputs.map(|output| (connection, Some(output))));
-        if processor.usage(connection).is_closed {
+        let usage = processor.usage(connection);
+        ready.extend(usage.poll_at.map(|_| connection));
+        if usage.is_closed {
             processor.remove(connection);
             packets.push((connection, None));
         }

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
     use crate::zookeeper::{Read, Request};
 
-    const PING: Request = Request::Read(Read::Reply(Ok(())));
+    const PING: Request = Request::Read(Read::Ping);
 
     fn at(ms: u64) -> Time {
         Time(ms * 1000)
