@@ -34,7 +34,8 @@ impl File {
     /// Lays out a file with these buckets.
     pub fn new(mut buckets: Vec<Bucket>) -> File {
         buckets.sort_unstable_by_key(|bucket| bucket.name);
-        let mut layout = Pages { next: FIRST_PAGES, sink: |_: &[u8]| Ok::<_, Infallible>(()) };
+        let mut layout =
+            Pages { next: FIRST_PAGES, sink: |_, _, _: &PageBuilder| Ok::<_, Infallible>(()) };
         let Ok(root) = layout.buckets(&buckets);
         File { buckets, root, pages: layout.next }
     }
@@ -54,6 +55,7 @@ impl File {
             sink(&self.meta(transaction))?;
         }
         sink(&page(2, FREELIST, 0, &[]))?;
+        let sink = |id, kind, gathered: &PageBuilder| sink(&gathered.encode(id, kind));
         let mut pages = Pages { next: FIRST_PAGES, sink };
         let root = pages.buckets(&self.buckets)?;
         assert!(
@@ -80,14 +82,20 @@ impl File {
 /// Encodes a page with its header, padded with zeros to a multiple of the page size.
 fn page(id: u64, kind: u16, count: usize, contents: &[u8]) -> Vec<u8> {
     let length = (HEADER_BYTES + contents.len()).next_multiple_of(PAGE_BYTES);
+    let mut page = begin_page(id, kind, count, length);
+    page.extend_from_slice(contents);
+    page.resize(length, 0);
+    page
+}
+
+/// Encodes the header of a page that takes `length` bytes with its overflow pages.
+fn begin_page(id: u64, kind: u16, count: usize, length: usize) -> Vec<u8> {
     let overflow = (length / PAGE_BYTES - 1) as u32;
     let mut page = Vec::with_capacity(length);
     page.extend(id.to_le_bytes());
     page.extend(kind.to_le_bytes());
     page.extend((count as u16).to_le_bytes());
     page.extend(overflow.to_le_bytes());
-    page.extend_from_slice(contents);
-    page.resize(length, 0);
     page
 }
 
@@ -97,63 +105,70 @@ struct Pages<S> {
     sink: S,
 }
 
+/// An element of a leaf page, or of a branch page, where only `key` and `child` count.
+#[derive(Default)]
+struct Element {
+    flags: u32,
+    key: Bytes,
+    value: Bytes,
+    child: u64,
+}
+
+impl Element {
+    fn bytes(&self) -> usize {
+        ELEMENT_BYTES + self.key.len() + self.value.len()
+    }
+}
+
 /// The elements that have been collected for one branch or leaf page.
 #[derive(Default)]
 struct PageBuilder {
-    /// The key of the first element.
-    first: Bytes,
-    count: usize,
-    /// The header of each element: `[flags, position, key length, value length]`, and the child's
-    /// page id if this is a branch page. `position` is the offset of the key in `data`; `contents`
-    /// converts it to an offset from the header.
-    elements: Vec<([u32; 4], u64)>,
-    data: Vec<u8>,
+    elements: Vec<Element>,
+    element_bytes: usize,
 }
 
 impl PageBuilder {
-    fn is_full(&self, key: &[u8], value: &[u8]) -> bool {
-        let length = HEADER_BYTES
-            + (self.count + 1) * ELEMENT_BYTES
-            + self.data.len()
-            + key.len()
-            + value.len();
-        self.count > 0 && length > PAGE_BYTES
+    /// The length of the page with its overflow pages, in bytes.
+    fn length(&self) -> usize {
+        (HEADER_BYTES + self.element_bytes).next_multiple_of(PAGE_BYTES)
     }
 
-    fn put(&mut self, flags: u32, key: &Bytes, value: &[u8], child: u64) {
-        if self.count == 0 {
-            self.first = key.clone();
-        }
-        let position = self.data.len() as u32;
-        let key_bytes = key.len() as u32;
-        let value_bytes = value.len() as u32;
-        self.elements.push(([flags, position, key_bytes, value_bytes], child));
-        self.data.extend_from_slice(key);
-        self.data.extend_from_slice(value);
-        self.count += 1;
+    /// Whether `next` belongs on a new page. A few large elements share their overflow pages, as in
+    /// bbolt, unless they leave little padding.
+    fn is_full(&self, next: &Element) -> bool {
+        let padding = self.length() - HEADER_BYTES - self.element_bytes;
+        next.bytes() > padding && (self.elements.len() >= 4 || padding <= self.length() / 16)
     }
 
-    fn contents(&self, kind: u16) -> Vec<u8> {
-        let mut contents = Vec::with_capacity(self.count * ELEMENT_BYTES + self.data.len());
-        for (number, (&[flags, position, key_bytes, value_bytes], child)) in
-            self.elements.iter().map(|(element, child)| (element, child)).enumerate()
-        {
-            let position = position + ((self.count - number) * ELEMENT_BYTES) as u32;
-            let (head, tail) = if kind == BRANCH {
-                ([position, key_bytes], child.to_le_bytes())
+    fn put(&mut self, element: Element) {
+        self.element_bytes += element.bytes();
+        self.elements.push(element);
+    }
+
+    fn encode(&self, id: u64, kind: u16) -> Vec<u8> {
+        let mut page = begin_page(id, kind, self.elements.len(), self.length());
+        let mut key_offset = HEADER_BYTES + self.elements.len() * ELEMENT_BYTES;
+        for Element { flags, key, value, child } in &self.elements {
+            // The position of the key counts from the element's own header.
+            let position = (key_offset - page.len()) as u32;
+            let header = if kind == BRANCH {
+                [position, key.len() as u32, *child as u32, (child >> 32) as u32]
             } else {
-                let tail = u64::from(key_bytes) | u64::from(value_bytes) << 32;
-                ([flags, position], tail.to_le_bytes())
+                [*flags, position, key.len() as u32, value.len() as u32]
             };
-            contents.extend(head.into_iter().flat_map(u32::to_le_bytes));
-            contents.extend(tail);
+            page.extend_from_slice(header.map(u32::to_le_bytes).as_flattened());
+            key_offset += key.len() + value.len();
         }
-        contents.extend_from_slice(&self.data);
-        contents
+        for Element { key, value, .. } in &self.elements {
+            page.extend_from_slice(key);
+            page.extend_from_slice(value);
+        }
+        page.resize(self.length(), 0);
+        page
     }
 }
 
-impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
+impl<E, S: FnMut(u64, u16, &PageBuilder) -> Result<(), E>> Pages<S> {
     /// Writes all buckets, and then the tree of their names. Returns the id of that tree's root
     /// page.
     fn buckets(&mut self, buckets: &[Bucket]) -> Result<u64, E> {
@@ -172,22 +187,24 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
         let mut level = Vec::new();
         let mut gathered = PageBuilder::default();
         for (key, value) in pairs {
-            if gathered.is_full(&key, &value) {
+            let element = Element { flags, key, value, child: 0 };
+            if gathered.is_full(&element) {
                 level.push(self.put(LEAF, std::mem::take(&mut gathered))?);
             }
-            gathered.put(flags, &key, &value, 0);
+            gathered.put(element);
         }
         level.push(self.put(LEAF, gathered)?);
         while level.len() > 1 {
             let mut above = Vec::new();
             let mut gathered = PageBuilder::default();
             for (remaining, (key, child)) in (1..=level.len()).rev().zip(level) {
+                let element = Element { key, child, ..Element::default() };
                 // A branch has at least two children, however long their keys are: otherwise the
                 // levels would not shrink, and bbolt could not rebalance the branch.
-                if gathered.is_full(&key, &[]) && gathered.count >= 2 && remaining >= 2 {
+                if gathered.is_full(&element) && gathered.elements.len() >= 2 && remaining >= 2 {
                     above.push(self.put(BRANCH, std::mem::take(&mut gathered))?);
                 }
-                gathered.put(0, &key, &[], child);
+                gathered.put(element);
             }
             above.push(self.put(BRANCH, gathered)?);
             level = above;
@@ -198,9 +215,8 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
     /// Writes a page, and returns its first key and its id.
     fn put(&mut self, kind: u16, gathered: PageBuilder) -> Result<(Bytes, u64), E> {
         let id = self.next;
-        let page = page(id, kind, gathered.count, &gathered.contents(kind));
-        self.next += (page.len() / PAGE_BYTES) as u64;
-        (self.sink)(&page)?;
-        Ok((gathered.first, id))
+        self.next += (gathered.length() / PAGE_BYTES) as u64;
+        (self.sink)(id, kind, &gathered)?;
+        Ok((gathered.elements.into_iter().next().unwrap_or_default().key, id))
     }
 }
