@@ -146,8 +146,7 @@ impl Worker {
         }
     }
 
-    /// Sends requests on one connection until the load stops, or a request times out, loses its
-    /// connection, needs a new login or gets an invalid response.
+    /// Sends requests on one connection until the load stops, or a request fails.
     async fn use_connection(&mut self, client: &Client, pace: &mut Interval) {
         while !*self.common.is_over.borrow() {
             pace.tick().await;
@@ -166,8 +165,9 @@ impl Worker {
                     self.remember(group, &response);
                     recorder.complete(id, response);
                 }
-                Err(Failure::Refused) => recorder.refuse(id),
-                Err(Failure::Unauthenticated) => return recorder.refuse(id),
+                // A member that drains also closes the connection. The outcome of a further request
+                // would be unknown, and many such writes exhaust the linearizability checker.
+                Err(Failure::Refused | Failure::Unauthenticated) => return recorder.refuse(id),
                 Err(Failure::Unknown) => return,
                 Err(Failure::Invalid(what)) => {
                     let what = format!("op {id}, {ask:?} of group {group}, has {what}");
