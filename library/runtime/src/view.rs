@@ -22,8 +22,8 @@ pub struct Leadership {
     pub is_read_replica: bool,
     /// Whether no leader is known only because a leadership transfer is in progress.
     pub awaits_successor: bool,
-    /// Whether this member is behind its leader by more than the request timeout, so that its
-    /// writes and linearizable reads would time out.
+    /// Whether this member is behind its leader, and either gets no further entries, or is behind
+    /// by more than the request timeout. It then completes no writes or linearizable reads in time.
     pub is_lagging: bool,
 }
 

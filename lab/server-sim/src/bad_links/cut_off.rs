@@ -9,15 +9,15 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::clients::open_watch;
-use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, error_of, get, put};
+use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, TOKEN_REUSE, error_of, get, put};
 use crate::faults::BLACK_HOLE;
 use crate::plan::Feature;
 use crate::server::{Server, TOKEN_TTL};
 
 /// The time in which a member must notice that it has no leader, and begin to drain.
 const DRAIN_TIME: Duration = Duration::from_secs(6);
-/// The same for a member that hears its leader: it includes the request timeout.
-const LAGGING_DRAIN_TIME: Duration = Duration::from_secs(14);
+/// The same for a member that hears its leader, which notices its lag by two probes.
+const LAGGING_DRAIN_TIME: Duration = Duration::from_secs(7);
 
 /// Cuts all links between `victim` and its peers, and checks what its clients see.
 pub(super) async fn isolate(cluster: &Cluster, victim: &Server) {
@@ -56,7 +56,7 @@ async fn check_draining(
     );
 
     // With an expired token, the read would need a login, and that needs a leader.
-    if !cluster.plan.has(Feature::Auth) || limit < TOKEN_TTL {
+    if !cluster.plan.has(Feature::Auth) || limit + TOKEN_REUSE <= TOKEN_TTL {
         let request = RangeRequest { serializable: true, ..get("cut-off") };
         let read = client.with_timeout(client.kv().range(request)).await;
         require(read.is_ok(), format!("a serializable read gets {read:?}"));

@@ -192,8 +192,8 @@ impl<M: StateMachine> Replica<M> {
         let leads = self.shared.is_leader(self.shared.node.id(), term);
         let wait_us = match message {
             PlacementMessage::Probe { longest_wait_us, commit_index, .. } if is_from_leader => {
-                let limit_us = self.shared.options.request_timeout_us;
-                self.lag.on_leader_commit(self.shared.now, commit_index, limit_us);
+                let Shared { now, options, node, .. } = &self.shared;
+                self.lag.on_leader_commit(*now, options, commit_index, node.log().commit_index());
                 longest_wait_us
             }
             PlacementMessage::Reply { oldest_forward, .. } if leads => {

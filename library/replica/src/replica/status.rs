@@ -120,8 +120,8 @@ impl<M: StateMachine> Replica<M> {
         self.peers.suspicions()
     }
 
-    /// Whether this member is behind its leader by more than the request timeout, so that its
-    /// writes and linearizable reads would time out.
+    /// Whether this member is behind its leader, and either gets no further entries, or is behind
+    /// by more than the request timeout. It then completes no writes or linearizable reads in time.
     pub fn is_lagging(&self) -> bool {
         let node = &self.shared.node;
         node.leader_id() != Some(node.id()) && self.lag.is_lagging(node.log().commit_index())
