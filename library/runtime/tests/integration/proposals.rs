@@ -75,7 +75,9 @@ async fn a_restarted_member_shows_nothing_older_than_before() {
         member.stop(None).await.unwrap();
     }
     let first = cluster.start(0, Counter::default()).await;
-    assert_eq!(first.read_local(|counter| counter.0).await, Err(Failure::NotCaughtUp));
+    // The read races with the replay of the log up to the stored commit index.
+    let early = first.read_local(|counter| counter.0).await;
+    assert!(matches!(early, Ok(7) | Err(Failure::NotCaughtUp)), "{early:?}");
     let _second = cluster.start(1, Counter::default()).await;
     assert_eq!(eventually(async || first.read_local(|counter| counter.0).await.ok()).await, 7);
 }
