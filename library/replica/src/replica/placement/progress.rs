@@ -23,7 +23,10 @@ const REPEATED_STALL_TIMEOUTS: u64 = 20;
 /// The time for which a leader that has stepped down leaves the election to the others.
 const CANDIDACY_DELAY_TIMEOUTS: u64 = 4;
 /// The time for which a leader must be congested before the transfer to it is undone.
-const CONGESTION_TIMEOUTS: u64 = 2;
+const CONGESTION_TIMEOUTS: u64 = 3;
+/// The queueing delay at which a transfer is undone at once, if the leader is still on probation.
+/// The backlog of the transfer itself causes less, on links that can carry the load.
+const PROBATION_DELAY_TIMEOUTS: u64 = 2;
 /// The time that a congested leader's queue gets to drain in a transfer. After an abort, the queue
 /// would only fill again.
 const DRAIN_TIMEOUTS: u64 = 20;
@@ -139,9 +142,13 @@ impl Placement {
         let is_receiving =
             self.monitor.report_of(target).is_some_and(|it| it.idle_us < Some(timeout_us));
         let drain_us = DRAIN_TIMEOUTS * timeout_us;
-        if congestion.balance_us >= CONGESTION_TIMEOUTS * timeout_us
+        let is_lasting = congestion.balance_us >= CONGESTION_TIMEOUTS * timeout_us
+            && match_index(&shared.node, target) >= congestion.excused_index;
+        let fails_probation = is_congested
+            && self.recent_predecessor(shared).is_some()
+            && delay_us > self.unqueued_latency_us + PROBATION_DELAY_TIMEOUTS * timeout_us;
+        if (is_lasting || fails_probation)
             && is_receiving
-            && match_index(&shared.node, target) >= congestion.excused_index
             && shared.node.transfer_leadership_within(shared.now, target, drain_us).is_ok()
         {
             self.transfer = Some((shared.node.current_term(), shared.now.after(drain_us)));
@@ -220,8 +227,7 @@ impl Placement {
         is_congested: bool,
     ) -> Option<Congestion> {
         let log = shared.node.log();
-        let is_proven = self.recent_predecessor(shared).is_none();
-        let excused_index = if is_proven { log.last_index() } else { Index(0) };
+        let excused_index = log.last_index();
         let fresh = Congestion { excused_index, balance_us: 0, last_round: shared.now };
         let mut period = self.congestion.unwrap_or(fresh);
         let round_us = shared.now.since_us(std::mem::replace(&mut period.last_round, shared.now));
