@@ -346,7 +346,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_progress_request_is_followed_by_eager_notifications_for_a_second() {
+    async fn the_third_progress_request_is_followed_by_eager_notifications_for_a_second() {
         let mut store = Store::new();
         let stopping = watch::Sender::new(false);
         let long = Duration::from_mins(10);
@@ -363,20 +363,23 @@ mod tests {
             });
             assert_eq!(responses.next().await.expect("a response").body, WatchBody::Created);
         }
-        requests.ready().await.expect("it is open");
-        requests.request_progress();
-        for pause_ms in [1, 1, 1, 100, 1000] {
+        for (round, pause_ms) in [10, 10, 10, 1, 1, 100, 1000].into_iter().enumerate() {
+            if round < 3 {
+                requests.ready().await.expect("it is open");
+                requests.request_progress();
+            }
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             let put = Command::put(PutRequest { key: "other".into(), ..PutRequest::default() });
             store.apply(store.applied_index() + 1, &put).result.expect("a put");
             slot.publish(store.changes());
+            tokio::task::yield_now().await;
         }
         let mut seen = Vec::new();
         while let Ok(Ok(response)) = tokio::time::timeout(long / 2, responses.next()).await {
             seen.push((response.watch_id, response.revision.expect("progress has a revision")));
         }
-        // The revisions 3 and 4 share a notification, and 6 comes too late.
-        assert_eq!(seen, [(-1, 1), (1, 2), (1, 4), (1, 5)]);
+        // The revisions 5 and 6 share a notification, and 8 comes too late.
+        assert_eq!(seen, [(-1, 1), (-1, 2), (-1, 3), (1, 4), (1, 6), (1, 7)]);
     }
 
     #[tokio::test]
