@@ -114,6 +114,14 @@ impl Checker for Agreement {
                     Some((Before::from_node(node), Arriving::new(node, *from, envelope)));
                 Ok(())
             }
+            // The response of a log check releases an append that has arrived earlier.
+            Observation::Arrived { member, .. } => {
+                let node = member.node();
+                if let Some(shown) = self.shown.get_mut(&(node.id(), node.current_term())) {
+                    shown.through = shown.through.max(node.log().commit_index());
+                }
+                Ok(())
+            }
             Observation::Handled { member } => match self.arriving.take() {
                 Some((before, arriving)) => self.on_handled(&before, member.node(), arriving),
                 None => Ok(()),
