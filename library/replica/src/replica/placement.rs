@@ -156,8 +156,10 @@ impl Placement {
         self.announced.take_if(|(_, until)| *until <= shared.now);
         let is_transferring =
             self.is_transferring(shared.now) || shared.node.transfer_duration_us(shared.now) > 0;
-        if is_active && status.role == RoleKind::Leader && !is_transferring {
-            let has_progress = self.check_progress(shared);
+        if is_active && status.role == RoleKind::Leader {
+            // A stall also ends a transfer, whose queue would never drain.
+            let is_leaving = self.step_down_if_stalled(shared) || is_transferring;
+            let has_progress = !is_leaving && self.check_congestion(shared);
             if is_on && has_progress {
                 self.transfer_if_due(shared);
             }

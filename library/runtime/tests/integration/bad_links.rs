@@ -90,6 +90,21 @@ async fn a_transfer_to_thin_uplinks_is_undone_and_not_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_black_hole_is_noticed_while_a_transfer_is_being_undone() {
+    let (cluster, members) = start().await;
+    limit_uplinks(&cluster, 1, THIN);
+    // The first packet after the change may still have the size for a fast link.
+    terms_during(&members[1], 1, 1, 100).await;
+    assert_eq!(terms_during(&members[1], 1, 600_000, 2500).await, 0);
+    for to in [0, 2] {
+        cluster.simulation().set_link_limits(&cluster.machine(1), &cluster.machine(to), BLACK_HOLE);
+        sleep(Duration::from_millis(1500)).await;
+    }
+    sleep(Duration::from_secs(4)).await;
+    assert!(!members[1].leadership().borrow().is_leader);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_congested_leader_returns_to_the_predecessor_of_another_member() {
     let (cluster, members) = start().await;
     // Member 0 falls behind, so that member 2 succeeds member 1.

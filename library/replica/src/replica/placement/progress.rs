@@ -113,21 +113,27 @@ impl Placement {
         self.missing_forwards.entry(follower).and_modify(|it| it.received_at = now);
     }
 
-    /// As the leader, gives way if replication is stalled or congested. Returns false if it has, or
-    /// is about to: its latencies then show only its own queue.
-    pub(super) fn check_progress<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> bool {
+    /// As the leader, steps down if replication is stalled, and returns whether it has.
+    pub(super) fn step_down_if_stalled<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> bool {
         let timeout_us = shared.options.raft.election_timeout_us;
-        let delay_us = shared.node.commit_delay_us(shared.now);
-        if delay_us > timeout_us / 2 {
+        if shared.node.commit_delay_us(shared.now) > timeout_us / 2 {
             self.monitor.speed_up(shared.now);
         }
         self.missing_forwards.retain(|&id, _| self.monitor.report_of(id).is_some());
-        if let Some(successor) = self.successor_if_stalled(shared) {
-            self.record_failure(shared, successor, TransferReason::Stalled);
-            self.begin_transfer(shared);
-            shared.node.step_down_for(shared.now, successor, CANDIDACY_DELAY_TIMEOUTS * timeout_us);
-            return false;
-        }
+        let Some(successor) = self.successor_if_stalled(shared) else { return false };
+        self.record_failure(shared, successor, TransferReason::Stalled);
+        // The deadline of a transfer in progress may be much later.
+        self.transfer = None;
+        self.begin_transfer(shared);
+        shared.node.step_down_for(shared.now, successor, CANDIDACY_DELAY_TIMEOUTS * timeout_us);
+        true
+    }
+
+    /// As the leader, gives way if replication is congested. Returns false if it has, or is about
+    /// to: its latencies then show only its own queue.
+    pub(super) fn check_congestion<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> bool {
+        let timeout_us = shared.options.raft.election_timeout_us;
+        let delay_us = shared.node.commit_delay_us(shared.now);
         let next = shared.node.log().commit_index().next();
         let waits =
             |id, idle_us: Option<u64>| idle_us.is_some() && match_index(&shared.node, id) < next;
