@@ -84,6 +84,18 @@ impl Client {
         })
     }
 
+    /// Returns a client with the same token and timeout that calls `connect` whenever it lacks a
+    /// connection, as stock clients do.
+    #[must_use]
+    pub fn reconnecting<F, S>(self, connect: impl FnMut() -> F + Send + 'static) -> Client
+    where
+        F: Future<Output = std::io::Result<S>> + Send + 'static,
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let dialer = Dialer::new(Endpoint::from_static("http://member")).with_connector(connect);
+        Client { channel: dialer.dial_lazily(), ..self }
+    }
+
     /// Returns a client on the same connection that sends `token` with each call, or no token if it
     /// is `None`.
     #[must_use]

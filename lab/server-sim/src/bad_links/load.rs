@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
+use crate::server::{CLIENT_PORT, url};
 
 pub(super) const TTL: Duration = Duration::from_secs(5);
 /// The longest time by which a leader delays its timers (ADR 62).
@@ -94,7 +95,12 @@ impl Load {
 /// Connects to a member, and returns the client with the id of a new lease.
 async fn connect(cluster: &Cluster, member: usize) -> (Client, i64) {
     let granted = cluster.retry(async |_| {
-        let client = cluster.dialer.root(member, TIMEOUT).await?;
+        let host = cluster.dialer.host.clone();
+        // A member closes its connections if it falls behind before the leader is replaced.
+        let client = cluster.dialer.root(member, TIMEOUT).await?.reconnecting(move || {
+            let host = host.clone();
+            async move { host.connect(&url(member, CLIENT_PORT)).await }
+        });
         let request = LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 };
         let lease = client.with_timeout(LeaseClient::new(client.grpc()).lease_grant(request)).await;
         Some((client, lease.ok()?.id))
