@@ -80,6 +80,41 @@ fn an_old_page_does_not_visit_older_tombstones() {
     });
 }
 
+#[test]
+fn an_old_page_does_not_visit_other_generations() {
+    assert_flat(|size| {
+        let mut store = Store::new();
+        let mut revisions = Vec::new();
+        for _ in 0..size / 8 {
+            fill(&mut store, "b", 10);
+            revisions.push(store.revision());
+            delete(&mut store, "b");
+        }
+        first_page(&store, revisions[size / 16], 10)
+    });
+}
+
+#[test]
+fn an_old_page_skips_most_later_versions() {
+    let mut store = Store::new();
+    for _ in 0..128 {
+        fill(&mut store, "b", 10);
+    }
+    assert!(first_page(&store, 11, 10) < 10 * 128 * 2);
+}
+
+#[test]
+fn a_compaction_does_not_visit_the_history_that_stays() {
+    assert_flat(|size| {
+        let mut store = Store::new();
+        for _ in 0..size / 10 {
+            fill(&mut store, "a", 10);
+        }
+        let index = store.applied_index() + 1;
+        count_reads(|| assert!(store.apply(index, &Command::compact(30)).result.is_ok()))
+    });
+}
+
 /// Watches a prefix from the first revision, on a new stream. Returns the number of events.
 fn resume(watches: &mut Watches, prefix: &str) -> usize {
     let stream = StreamId(watches.streams() as u64);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::state::State;
 use crate::table::{Applying, Responses};
 use crate::tables::keys::checkpoint::items::records;
-use crate::tables::keys::read::range::{self, Extent};
+use crate::tables::keys::read::range;
 use crate::tables::keys::record::Record;
 use crate::tables::keys::state::Keys;
 use crate::tables::keys::txn::execute::Plan;
@@ -17,9 +17,9 @@ use crate::tables::keys::{command, hash_kv};
 use crate::tables::znodes::Tree;
 use crate::watch::Changes;
 use crate::{
-    Access, Alarm, ApiVersion, Budget, Caller, Command, Cursor, Event, EventKind, HashKv, KeyValue,
-    Lease, Limits, LostValue, RangeRequest, RangeResponse, Rejection, Revision, Selection,
-    StateHash, StoredValue, TxnRequest, TxnResponse, Users, Value, Values, check,
+    Access, Alarm, ApiVersion, Budget, Caller, Command, Cursor, Event, EventKind, HashKv, Lease,
+    Limits, LostValue, RangeRequest, RangeResponse, Rejection, Revision, Selection, StateHash,
+    StoredValue, TxnRequest, TxnResponse, Users, Value, Values, check,
 };
 
 /// An immutable view of the store's state at one applied index.
@@ -67,7 +67,7 @@ impl Snapshot {
     /// Fails if the requested revision is compacted or in the future, or if a value to sort by
     /// cannot be read.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Rejection> {
-        range::range(self.keys(), self.keys().revision(), request, Extent::Whole)
+        range::range(self.keys(), self.keys().revision(), request)
     }
 
     /// Reads a range as [`Snapshot::range`] does, but builds the response's key-value pairs only on
@@ -92,17 +92,7 @@ impl Snapshot {
         request: &RangeRequest,
         budget: Budget,
     ) -> Result<Option<Selection>, Rejection> {
-        range::select(self.keys(), self.keys().revision(), request, Extent::Whole, budget)
-    }
-
-    /// Returns the key-value pairs of a range up to the request's limit, and whether there are
-    /// more.
-    ///
-    /// If the pairs are sorted by key, this takes time in proportion to the limit, whereas
-    /// [`Snapshot::range`] counts to the end of the range. It fails in the same cases.
-    pub fn page(&self, request: &RangeRequest) -> Result<(Vec<KeyValue>, bool), Rejection> {
-        let response = range::range(self.keys(), self.keys().revision(), request, Extent::Limit)?;
-        Ok((response.kvs, response.more))
+        range::select(self.keys(), self.keys().revision(), request, budget)
     }
 
     /// Executes a read-only transaction, which must have passed [`crate::check_txn`].

@@ -144,7 +144,7 @@ fn pairs(state: &Snapshot, prefix: &[u8]) -> impl Iterator<Item = Result<KeyValu
             limit: PAGE_KEYS,
             ..RangeRequest::default()
         };
-        let (page, _) = state.page(&request).expect("the latest revision can be read");
+        let page = state.range(&request).expect("the latest revision can be read").kvs;
         next = page.last().map(|last| [&last.key[..], b"\0"].concat());
         Some(page)
     });

@@ -7,8 +7,7 @@ use crate::service::Service;
 
 /// The largest read that is executed on the request's own task and sent in one piece.
 ///
-/// A larger read is queued, runs on the blocking pool, and is sent in chunks. A request's `limit`
-/// does not make a read small, because all keys in the range still have to be counted.
+/// A larger read is queued, runs on the blocking pool, and is sent in chunks.
 pub const MAX_INLINE_READ: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 impl Service {

@@ -8,8 +8,8 @@ use crate::{Rejection, Revision};
 impl Keys {
     /// Discards the versions of keys that no read at or above `revision` can see.
     ///
-    /// This takes time proportional to the changes since the last compaction: one pass over them,
-    /// which looks up only the tombstones that are dropped. The memory is freed with the last
+    /// This takes time proportional to the changes that it passes, and to the old puts that stay.
+    /// It looks up only the tombstones that are dropped. The memory is freed with the last
     /// snapshot that uses it. So a caller can keep a snapshot during the compaction and drop it on
     /// another thread, where the memory is then freed.
     pub(crate) fn compact(&mut self, revision: i64) -> Result<(), Rejection> {
@@ -55,12 +55,8 @@ impl Keys {
     /// all of them with `set_bases`, and they would otherwise count twice.
     fn predecessors_across(&mut self, revision: i64) -> Vec<Revision> {
         let mut needed = Vec::new();
-        for record in self.history.iter_from(revision) {
-            let Some(previous) =
-                record.previous().filter(|previous| previous.revision.main < revision)
-            else {
-                continue;
-            };
+        for record in self.history.linking_across(revision) {
+            let previous = record.previous().expect("the record has a link");
             self.totals.forget_predecessor(record, self.compact_revision);
             if record.revision().main > revision {
                 needed.push(previous.revision);
@@ -101,6 +97,8 @@ impl Keys {
                 let is_newest = |newest: &Record| newest.revision() == record.revision();
                 if self.dead.get(record.key()).is_some_and(is_newest) {
                     self.dead.remove(record.key());
+                } else {
+                    self.earlier.remove(record);
                 }
             }
         }

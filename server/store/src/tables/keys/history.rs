@@ -1,7 +1,7 @@
 //! All changes since the compaction, in the order of their revisions, in blocks.
 //!
 //! A clone only increments two reference counts; a compaction drops whole blocks; a reader can
-//! continue from any revision. This module does not interpret the records.
+//! continue from any revision.
 
 use std::sync::Arc;
 
@@ -15,63 +15,110 @@ use crate::Revision;
 /// records' memory.
 const BLOCK_RECORDS: usize = 64;
 
-type Block = Arc<Vec<Record>>;
+/// Consecutive MVCC records, with summaries that spare readers the cache misses of visiting them.
+#[derive(Debug, Clone, Default)]
+struct Block {
+    records: Vec<Record>,
+    /// A bitmap of the positions after the first at which a revision begins.
+    starts: u64,
+    /// The lowest main revision that any of the records links back to.
+    oldest_previous: Option<i64>,
+}
+
+impl Block {
+    fn append(&mut self, record: Record, sub: u32) {
+        let position = self.records.len();
+        self.starts |= u64::from(sub == 0 && position > 0) << position;
+        self.oldest_previous = self.oldest_previous.into_iter().chain(record.previous_main()).min();
+        self.records.reserve_exact(BLOCK_RECORDS - position);
+        self.records.push(record);
+    }
+
+    /// Returns the record at `revision`, given the revision of the `first` record.
+    fn lookup(&self, first: Revision, revision: Revision) -> Option<&Record> {
+        let position = match (revision.main - first.main).min(BLOCK_RECORDS as i64) {
+            0 => (revision.sub - first.sub) as usize,
+            distance => {
+                // Each step clears the lowest bit.
+                let starts = (1..distance).fold(self.starts, |bits, _| bits & bits.wrapping_sub(1));
+                starts.trailing_zeros() as usize + revision.sub as usize
+            }
+        };
+        // The position is wrong only if the revisions have gaps.
+        self.records.get(position).filter(|record| record.revision() == revision).or_else(|| {
+            self.records.get(self.records.binary_search_by_key(&revision, Record::revision).ok()?)
+        })
+    }
+
+    /// The number of records before `start`.
+    fn rank(&self, start: Revision) -> usize {
+        self.records.partition_point(|record| record.revision() < start)
+    }
+}
 
 /// An append-only sequence of MVCC records, ascending by revision, whose beginning can be dropped.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History {
     /// Full blocks, by the revision of their first MVCC record.
-    sealed: OrdMap<Revision, Block>,
+    sealed: OrdMap<Revision, Arc<Block>>,
     /// The newest block of MVCC records, to which records are appended; never full.
-    tail: Block,
+    tail: Arc<Block>,
 }
 
 impl History {
     pub(crate) fn push(&mut self, record: Record) {
+        let revision = record.revision();
         if let Some(last) = self.last() {
-            assert!(last.revision() < record.revision(), "history ascends by revision");
+            assert!(last.revision() < revision, "history ascends by revision");
         }
-        let tail = Arc::make_mut(&mut self.tail);
-        tail.reserve_exact(BLOCK_RECORDS - tail.len());
-        tail.push(record);
-        if tail.len() == BLOCK_RECORDS {
+        Arc::make_mut(&mut self.tail).append(record, revision.sub);
+        if self.tail.records.len() == BLOCK_RECORDS {
             let full = std::mem::take(&mut self.tail);
-            self.sealed.insert(full[0].revision(), full);
+            self.sealed.insert(full.records[0].revision(), full);
         }
     }
 
     fn last(&self) -> Option<&Record> {
-        self.tail.last().or_else(|| self.sealed.get_max().and_then(|(_, block)| block.last()))
+        self.tail.records.last().or_else(|| self.sealed.get_max()?.1.records.last())
     }
 
     pub(crate) fn get(&self, revision: Revision) -> Option<&Record> {
-        let block = match self.tail.first() {
-            Some(first) if first.revision() <= revision => &self.tail,
-            Some(_) | None => self.sealed.get_prev(&revision)?.1,
-        };
-        // Usually revisions are consecutive, with one change each. Then the position can be
-        // computed, and no search is needed.
-        let first = block.first()?.revision();
-        let guess = usize::try_from(revision.main - first.main).ok().and_then(|at| block.get(at));
-        if let Some(record) = guess.filter(|record| record.revision() == revision) {
-            return Some(record);
+        match self.tail.records.first().map(Record::revision) {
+            Some(first) if first <= revision => self.tail.lookup(first, revision),
+            Some(_) | None => {
+                let (first, block) = self.sealed.get_prev(&revision)?;
+                block.lookup(*first, revision)
+            }
         }
-        let at = block.binary_search_by_key(&revision, Record::revision).ok()?;
-        Some(&block[at])
+    }
+
+    /// Returns the blocks that may have records at or after `start`.
+    fn blocks_from(&self, start: Revision) -> impl Iterator<Item = &Arc<Block>> {
+        // The block that begins before `start` may hold it, or may end before it.
+        let first_block = self.sealed.get_prev(&start).map_or(start, |(first, _)| *first);
+        self.sealed.range(first_block..).map(|(_, block)| block).chain([&self.tail])
     }
 
     /// Returns the MVCC records whose main revision is at least `main`, in order.
     pub(crate) fn iter_from(&self, main: i64) -> impl Iterator<Item = &Record> {
         let start = Revision { main, sub: 0 };
-        // The block that begins before `start` may hold it, or may end before it.
-        let first_block = self.sealed.get_prev(&start).map_or(start, |(first, _)| *first);
-        let mut blocks =
-            self.sealed.range(first_block..).map(|(_, block)| block).chain([&self.tail]);
+        let mut blocks = self.blocks_from(start);
         let first = blocks.find_map(|block| {
-            let rest = &block[block.partition_point(|record| record.revision() < start)..];
+            let rest = &block.records[block.rank(start)..];
             (!rest.is_empty()).then_some(rest)
         });
-        first.unwrap_or_default().iter().chain(blocks.flat_map(|block| block.iter()))
+        first.unwrap_or_default().iter().chain(blocks.flat_map(|block| &block.records))
+    }
+
+    /// Returns the MVCC records from the revision `main` on whose previous changes are below it.
+    pub(super) fn linking_across(&self, main: i64) -> impl Iterator<Item = &Record> {
+        let is_below = move |previous: Option<i64>| previous.is_some_and(|it| it < main);
+        self.blocks_from(Revision { main, sub: 0 })
+            .filter(move |block| is_below(block.oldest_previous))
+            .flat_map(|block| &block.records)
+            .filter(move |record| {
+                is_below(record.previous_main()) && record.revision().main >= main
+            })
     }
 
     /// Returns the first MVCC record at or after `start`, together with the rest of its block;
@@ -80,8 +127,8 @@ impl History {
         let before = self.sealed.get_prev(&start).map(|(_, block)| block);
         let after = self.sealed.get_next(&start).map(|(_, block)| block);
         before.into_iter().chain(after).chain([&self.tail]).find_map(|block| {
-            let next = block.partition_point(|record| record.revision() < start);
-            (next < block.len()).then(|| Run { block: Arc::clone(block), next })
+            let next = block.rank(start);
+            (next < block.records.len()).then(|| Run { block: Arc::clone(block), next })
         })
     }
 
@@ -89,15 +136,15 @@ impl History {
     /// below that revision may stay.
     pub(crate) fn drop_blocks_below(&mut self, main: i64) {
         while let Some((first, block)) = self.sealed.get_min() {
-            let last = block.last().expect("a sealed block is full");
+            let last = block.records.last().expect("a sealed block is full");
             if last.revision().main >= main {
                 return;
             }
             let first = *first;
             self.sealed.remove(&first);
         }
-        if self.tail.last().is_some_and(|last| last.revision().main < main) {
-            self.tail = Block::default();
+        if self.tail.records.last().is_some_and(|last| last.revision().main < main) {
+            self.tail = Arc::default();
         }
     }
 }
@@ -107,7 +154,7 @@ impl History {
 #[derive(Debug)]
 pub(crate) struct Run {
     /// The block of the MVCC history whose records are iterated over; never empty.
-    block: Block,
+    block: Arc<Block>,
     next: usize,
 }
 
@@ -115,7 +162,7 @@ impl Run {
     /// The revision just after this iterator's last change. Passing it to `History::run_from`
     /// continues with the next block of the history.
     pub(crate) fn end(&self) -> Revision {
-        let last = self.block.last().expect("it was found in the block").revision();
+        let last = self.block.records.last().expect("it was found in the block").revision();
         Revision { sub: last.sub + 1, ..last }
     }
 }
@@ -124,7 +171,7 @@ impl Iterator for Run {
     type Item = Record;
 
     fn next(&mut self) -> Option<Record> {
-        let record = self.block.get(self.next).cloned();
+        let record = self.block.records.get(self.next).cloned();
         self.next += 1;
         record
     }
@@ -162,6 +209,9 @@ mod tests {
             let mut history = History::default();
             for &revision in &revisions {
                 history.push(Record::new(revision, b"k", Change::Delete, None));
+            }
+            for &revision in &revisions {
+                prop_assert_eq!(history.get(revision).map(Record::revision), Some(revision));
             }
             let mut kept_from = 0;
             for cut in cuts {

@@ -17,6 +17,7 @@ pub(crate) fn check(keys: &Keys) {
     keys.dead.check_invariants();
     check_live(keys);
     check_dead(keys);
+    check_earlier(keys);
     check_bases(keys);
     check_totals(keys);
     check_leased(keys);
@@ -61,6 +62,18 @@ fn check_dead(keys: &Keys) {
         );
         assert!(keys.latest(tombstone.key()).is_none(), "a key is present or deleted");
     }
+}
+
+/// Checks that `keys.earlier` has exactly the tombstones that their keys have outlived.
+fn check_earlier(keys: &Keys) {
+    let is_earlier = |record: &&Record| {
+        record.is_tombstone() && keys.newest(record.key()).is_some_and(|it| !it.is_same(record))
+    };
+    let mut expected: Vec<_> = keys.changes_from(0).filter(is_earlier).collect();
+    expected.sort_by_key(|&record| record.key());
+    let span = |record: &Record| (record.create_revision(), record.revision());
+    let entries = keys.earlier.filtered(&Interval::From(b""), |_| true);
+    assert!(entries.map(span).eq(expected.into_iter().map(span)), "all generations are indexed");
 }
 
 /// Checks that `keys.bases` contains exactly the superseded puts that reads at the compact revision

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::interval::Interval;
-use super::read::range::{self, Extent};
+use super::read::range;
 use super::record::Record;
 use super::state::Keys;
 use super::txn::execute::needs_bytes;
@@ -143,13 +143,9 @@ impl<'a> Needs<'a> {
                     revision: request.revision.min(keys.revision()),
                     ..request.clone()
                 };
-                if let Ok(Some(selection)) = range::select(
-                    keys,
-                    keys.revision(),
-                    &request,
-                    Extent::Whole,
-                    IMMEDIATE_READ_BUDGET,
-                ) {
+                if let Ok(Some(selection)) =
+                    range::select(keys, keys.revision(), &request, IMMEDIATE_READ_BUDGET)
+                {
                     self.add_response(
                         selection.into_response().kvs.into_iter().map(|pair| pair.value),
                     );

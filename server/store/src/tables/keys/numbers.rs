@@ -26,17 +26,20 @@ pub(super) enum Number {
     /// The distance in revisions from the key's previous change back to the latest milestone. Every
     /// 128th change of a key is a milestone, to which reads at old revisions can skip.
     SinceMilestone,
+    /// The same distance to the latest minor milestone, which is every eighth change.
+    SinceMinorMilestone,
     PreviousSub,
     MilestoneSub,
+    MinorMilestoneSub,
 }
 
 /// The decoded integer fields of an MVCC record.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Numbers([u64; Number::MilestoneSub as usize + 1]);
+pub(super) struct Numbers([u64; Number::MinorMilestoneSub as usize + 1]);
 
 impl Numbers {
-    /// The maximum encoded size: six fields have 64 bits, and the other six at most 35.
-    pub(super) const MAX_BYTES: usize = 6 * 10 + 6 * 5;
+    /// The maximum encoded size: seven fields have 64 bits, and the other seven at most 35.
+    pub(super) const MAX_BYTES: usize = 7 * 10 + 7 * 5;
 
     pub(super) fn decode(bytes: &[u8]) -> Numbers {
         Numbers(leading(bytes))

@@ -38,7 +38,7 @@ const _: () = assert!(Numbers::MAX_BYTES + PREVIOUS_BYTES < IS_STORED as usize);
 
 /// The number of bytes that an MVCC record reserves for adding its link to the key's previous
 /// change (a [`Previous`]) later. The encoded link seldom needs more.
-const PREVIOUS_BYTES: usize = 12;
+const PREVIOUS_BYTES: usize = 15;
 
 /// A link from one change of a key to the key's previous change, which a compaction may have
 /// dropped. The link only speeds up lookups, and is not covered by the state hash.
@@ -54,16 +54,21 @@ pub(crate) struct Previous {
     has_lease: bool,
     /// The number of changes that the key had before the change that this link points to.
     changes_before: u32,
-    /// A skip link: the revision of the key's latest milestone at or before its previous change.
-    /// One in every [`MILESTONE_CHANGES`] changes of a key is a milestone; a read at an old
-    /// revision jumps to it to skip many changes at once.
-    pub(crate) milestone: Revision,
+    /// Skip links: the revisions of the key's latest milestone and minor milestone at or before its
+    /// previous change. See [`MILESTONE_CHANGES`].
+    pub(crate) milestones: [Revision; 2],
 }
 
-/// The number of changes of a key between two milestones, the changes that later records link back
-/// to. A read at an old revision goes back from milestone to milestone and then change by change,
-/// so that it stays fast for keys that change all the time.
-const MILESTONE_CHANGES: u32 = 128;
+/// The number of changes of a key between two milestones, and between two minor ones. Later records
+/// link back to both. A read at an old revision takes the longest link that does not go too far, so
+/// that it stays fast for keys that change all the time.
+const MILESTONE_CHANGES: [u32; 2] = [128, 8];
+
+/// The fields of a record that hold the distance and the sub-revision of each skip link.
+const MILESTONE_FIELDS: [(Number, Number); 2] = [
+    (Number::SinceMilestone, Number::MilestoneSub),
+    (Number::SinceMinorMilestone, Number::MinorMilestoneSub),
+];
 
 /// The content of an MVCC record besides its key and revision: the fields of a put, or a delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,9 +118,9 @@ impl Previous {
     /// Stores this link to a key's previous change in `numbers`, the integer fields of the key's
     /// next record. `main` is the main revision of that next record.
     fn enter(&self, main: i64, numbers: &mut Numbers) {
-        let Previous { revision, data_bytes, is_stored, has_lease, changes_before, milestone } =
+        let Previous { revision, data_bytes, is_stored, has_lease, changes_before, milestones } =
             *self;
-        assert!(milestone <= revision && revision.main <= main, "previous changes come before");
+        assert!(revision.main <= main, "previous changes come before");
         numbers.set(Number::SincePrevious, (main - revision.main) as u64 + 1);
         numbers.set(Number::PreviousSub, revision.sub.into());
         numbers.set(
@@ -123,8 +128,10 @@ impl Previous {
             u64::from(data_bytes) << 2 | u64::from(has_lease) << 1 | u64::from(is_stored),
         );
         numbers.set(Number::ChangesBefore, changes_before.into());
-        numbers.set(Number::SinceMilestone, (revision.main - milestone.main) as u64);
-        numbers.set(Number::MilestoneSub, milestone.sub.into());
+        for ((distance, sub), milestone) in MILESTONE_FIELDS.into_iter().zip(milestones) {
+            numbers.set(distance, (revision.main - milestone.main) as u64);
+            numbers.set(sub, milestone.sub.into());
+        }
     }
 }
 
@@ -133,7 +140,7 @@ impl Record {
         revision: Revision,
         key: &[u8],
         change: Change<'_>,
-        previous: Option<Previous>,
+        previous: Option<&Record>,
     ) -> Self {
         Self::with_space(revision, key, change, previous, 0)
     }
@@ -149,7 +156,7 @@ impl Record {
         revision: Revision,
         key: &[u8],
         change: Change<'_>,
-        previous: Option<Previous>,
+        previous: Option<&Record>,
         space_bytes: usize,
     ) -> Self {
         let (create_revision, version, lease, value) = match change {
@@ -173,7 +180,7 @@ impl Record {
         numbers.set(Number::SinceCreation, main.wrapping_sub(create_revision) as u64);
         numbers.set(Number::Lease, lease as u64);
         if let Some(previous) = previous {
-            previous.enter(main, &mut numbers);
+            previous.link_from(&mut numbers);
         }
         let reference;
         let (value, flag) = match value {
@@ -217,7 +224,7 @@ impl Record {
     }
 
     /// The key's version; 0 for a tombstone.
-    fn version(&self) -> i64 {
+    pub(super) fn version(&self) -> i64 {
         self.number(Number::Version) as i64 ^ 1
     }
 
@@ -301,27 +308,45 @@ impl Record {
         let numbers = Numbers::decode(self.parts().0);
         let small = |number| numbers.get(number) as u32;
         let main = self.main() - numbers.get(Number::SincePrevious).checked_sub(1)? as i64;
-        let milestone_main = main - numbers.get(Number::SinceMilestone) as i64;
+        let milestone = |(distance, sub)| Revision {
+            main: main - numbers.get(distance) as i64,
+            sub: small(sub),
+        };
         Some(Previous {
             revision: Revision { main, sub: small(Number::PreviousSub) },
             data_bytes: (numbers.get(Number::PreviousBytes) >> 2) as u32,
             is_stored: numbers.get(Number::PreviousBytes) & 1 == 1,
             has_lease: numbers.get(Number::PreviousBytes) & 2 == 2,
             changes_before: small(Number::ChangesBefore),
-            milestone: Revision { main: milestone_main, sub: small(Number::MilestoneSub) },
+            milestones: MILESTONE_FIELDS.map(milestone),
         })
     }
 
+    /// The main revision of the key's previous change, if one is known.
+    pub(super) fn previous_main(&self) -> Option<i64> {
+        let [_, main, _, _, _, _, since_previous] = leading(self.parts().0);
+        Some((main - since_previous.checked_sub(1)?) as i64)
+    }
+
+    /// Stores what the key's next record knows about this one in that record's `numbers`.
+    fn link_from(&self, numbers: &mut Numbers) {
+        let main = numbers.get(Number::Main) as i64;
+        self.as_previous().enter(main, numbers);
+        let is_deleted = numbers.get(Number::Version) == 1;
+        if is_deleted {
+            numbers.set(Number::SinceCreation, main.wrapping_sub(self.create_revision()) as u64);
+        }
+    }
+
     /// Returns the link to this record, which the next record of the same key stores.
-    pub(crate) fn as_previous(&self) -> Previous {
+    fn as_previous(&self) -> Previous {
         let revision = self.revision();
         let previous = self.previous();
         let changes_before = previous.map_or(0, |previous| previous.changes_before.wrapping_add(1));
-        let is_milestone = changes_before.is_multiple_of(MILESTONE_CHANGES);
-        let milestone = match previous {
-            Some(previous) if !is_milestone => previous.milestone,
-            _ => revision,
-        };
+        let milestones = std::array::from_fn(|level| {
+            let is_milestone = changes_before.is_multiple_of(MILESTONE_CHANGES[level]);
+            previous.filter(|_| !is_milestone).map_or(revision, |it| it.milestones[level])
+        });
         let data_bytes = if self.is_tombstone() { 0 } else { self.data_bytes() as u32 };
         Previous {
             revision,
@@ -329,21 +354,20 @@ impl Record {
             is_stored: self.is_stored(),
             has_lease: self.lease().is_some(),
             changes_before,
-            milestone,
+            milestones,
         }
     }
 
     /// Links this record to `before`, the previous record of its key. The record must not be shared
     /// yet.
     pub(super) fn follow(&mut self, before: &Self) {
-        let previous = before.as_previous();
         let space = self.parts().0;
         let mut encoded = Vec::with_capacity(Numbers::MAX_BYTES);
         let mut numbers = Numbers::decode(space);
-        previous.enter(self.main(), &mut numbers);
+        before.link_from(&mut numbers);
         numbers.encode(&mut encoded);
         if encoded.len() > space.len() {
-            *self = Self::new(self.revision(), self.key(), self.change(), Some(previous));
+            *self = Self::new(self.revision(), self.key(), self.change(), Some(before));
             return;
         }
         encoded.resize(space.len(), 0);
@@ -371,18 +395,16 @@ impl Record {
         self.version() == 0
     }
 
-    /// The revision that created the key; 0 for a tombstone.
+    /// The revision that created the key; 0 for a tombstone whose put was compacted before a
+    /// restart.
     pub(crate) fn create_revision(&self) -> i64 {
-        let [_, main, _, _, since_creation] = leading(self.parts().0);
-        main.wrapping_sub(since_creation) as i64
+        self.generation().0
     }
 
-    /// The revision that created the key or, for a tombstone, deleted it.
-    pub(crate) fn created_or_deleted(&self) -> i64 {
-        match self.create_revision() {
-            0 => self.main(),
-            created => created,
-        }
+    /// The revision that created the key and, for a tombstone, the revision that deleted it.
+    pub(crate) fn generation(&self) -> (i64, Option<i64>) {
+        let [_, main, _, version, since_creation] = leading(self.parts().0);
+        (main.wrapping_sub(since_creation) as i64, (version == 1).then_some(main as i64))
     }
 
     /// The id of the lease that the key is attached to, if any.

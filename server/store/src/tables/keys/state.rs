@@ -18,7 +18,7 @@
 //! etcd#19179). All four collections are persistent: a clone of the table only increments a few
 //! reference counts.
 
-use std::iter::Peekable;
+use std::iter;
 use std::mem;
 use std::ops::RangeInclusive;
 
@@ -29,6 +29,7 @@ use crate::Revision;
 use crate::hash::Hasher;
 use crate::tables::keys::bases::{Base, Bases};
 use crate::tables::keys::checkpoint::compacted_tombstones::CompactedTombstones;
+use crate::tables::keys::generations::EarlierGenerations;
 use crate::tables::keys::history::{History, Run};
 use crate::tables::keys::interval::Interval;
 use crate::tables::keys::record::Record;
@@ -57,6 +58,8 @@ pub(crate) struct Keys {
     pub(super) live: Tree,
     /// The newest MVCC record of each deleted key, a tombstone; none below the compact revision.
     pub(super) dead: Tree,
+    /// The other tombstones from the compact revision on. Derived from `history`.
+    pub(super) earlier: EarlierGenerations,
     /// For each key that has changed after the compact revision, its newest put before that
     /// revision. Reads at the compact revision still need these puts.
     pub(super) bases: Bases,
@@ -97,6 +100,7 @@ impl Keys {
             live: Tree::default(),
             leased: OrdSet::new(),
             dead: Tree::default(),
+            earlier: EarlierGenerations::default(),
             bases: Bases::default(),
             history: History::default(),
             compacted_tombstones: CompactedTombstones::complete_above(compact_revision - 1),
@@ -182,31 +186,22 @@ pub(super) struct NewestRecords {
 impl NewestRecords {
     /// Returns the newest MVCC records of the present and the deleted keys together, in key order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Record> {
-        MergeByKey { left: self.live.iter().peekable(), right: self.dead.iter().peekable() }
+        merge_by_key(self.live.iter(), self.dead.iter())
     }
 }
 
-/// An iterator that merges two iterators over MVCC records, which ascend by key and have no key in
-/// common.
-struct MergeByKey<L: Iterator, R: Iterator> {
-    left: Peekable<L>,
-    right: Peekable<R>,
-}
-
-impl<'a, L, R> Iterator for MergeByKey<L, R>
-where
-    L: Iterator<Item = &'a Record>,
-    R: Iterator<Item = &'a Record>,
-{
-    type Item = &'a Record;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        match (self.left.peek(), self.right.peek()) {
-            (Some(left), Some(right)) if right.key() < left.key() => self.right.next(),
-            (Some(_), _) => self.left.next(),
-            (None, _) => self.right.next(),
-        }
-    }
+/// Merges two iterators over MVCC records, which ascend by key and have no key in common.
+pub(super) fn merge_by_key<'a>(
+    left: impl Iterator<Item = &'a Record>,
+    right: impl Iterator<Item = &'a Record>,
+) -> impl Iterator<Item = &'a Record> {
+    let mut left = left.peekable();
+    let mut right = right.peekable();
+    iter::from_fn(move || match (left.peek(), right.peek()) {
+        (Some(one), Some(other)) if other.key() < one.key() => right.next(),
+        (Some(_), _) => left.next(),
+        (None, _) => right.next(),
+    })
 }
 
 /// Methods that read the table.
@@ -235,54 +230,6 @@ impl Keys {
         created: RangeInclusive<i64>,
     ) -> tree::ByCreation<'_> {
         self.live.by_creation(interval, order, created)
-    }
-
-    /// Returns the MVCC records that were current at revision `main` for the keys in `interval`, in
-    /// key order.
-    pub(crate) fn iter_at<'a>(
-        &'a self,
-        interval: &Interval<'_>,
-        main: i64,
-    ) -> impl Iterator<Item = &'a Record> {
-        assert!(main >= self.compact_revision, "no reads below the compact revision");
-        self.iter_before(interval, Revision { main: main + 1, sub: 0 })
-    }
-
-    /// Like [`Self::iter_at`], but for the state just before the sub-revision `change`, which may
-    /// be in the middle of a transaction.
-    pub(super) fn iter_before<'a>(
-        &'a self,
-        interval: &Interval<'_>,
-        change: Revision,
-    ) -> impl Iterator<Item = &'a Record> + use<'a> {
-        let live = self.live.range(interval);
-        let dead = self.dead.created_since(interval, change.main);
-        MergeByKey { left: live.peekable(), right: dead.peekable() }
-            .filter_map(move |newest| self.as_of(newest, change))
-            .filter(|record| !record.is_tombstone())
-    }
-
-    /// Counts the keys in `interval` just before the sub-revision `change`. Only the keys that were
-    /// created or deleted since then are visited.
-    pub(super) fn count_before(&self, interval: &Interval<'_>, change: Revision) -> usize {
-        let existed = |newest: &&Record| {
-            self.as_of(newest, change).is_some_and(|record| !record.is_tombstone())
-        };
-        let created = self.live.created_since(interval, change.main).filter(|it| !existed(it));
-        let deleted = self.dead.created_since(interval, change.main).filter(existed);
-        self.live.range(interval).len() - created.count() + deleted.count()
-    }
-
-    /// Walks back from `newest` through the versions of its key, and returns the latest version
-    /// before the revision `change`, if any.
-    fn as_of<'a>(&'a self, newest: &'a Record, change: Revision) -> Option<&'a Record> {
-        let mut record = newest;
-        while record.revision() >= change {
-            let previous = record.previous()?;
-            let is_far = previous.milestone >= change;
-            record = self.find(if is_far { previous.milestone } else { previous.revision })?;
-        }
-        Some(record)
     }
 
     /// Returns the MVCC record at `revision`, from the history or from the superseded puts that
@@ -337,6 +284,7 @@ impl Keys {
     pub(crate) fn keep_for_part(&mut self, since: i64) {
         if since >= self.compact_revision {
             self.take_newest();
+            self.earlier = EarlierGenerations::default();
         }
     }
 
@@ -368,11 +316,8 @@ impl Keys {
         let old = self.live.insert(record.clone());
         self.check_follows(record, old.as_ref());
         self.attach(record);
-        match old {
-            Some(old) => self.supersede(&old),
-            None => {
-                self.dead.remove(record.key());
-            }
+        if let Some(old) = old.or_else(|| self.dead.remove(record.key())) {
+            self.supersede(&old);
         }
     }
 
@@ -380,7 +325,7 @@ impl Keys {
     /// the size and hash totals, the superseded puts retained in `bases`, and the index of leased
     /// keys. Used during a bulk load, which builds the trees of keys separately.
     pub(super) fn account_for(&mut self, record: &Record, before: Option<&Record>) {
-        if let Some(before) = before.filter(|before| !before.is_tombstone()) {
+        if let Some(before) = before {
             self.supersede(before);
         }
         if record.is_tombstone() {
@@ -453,9 +398,7 @@ impl Keys {
         let (mut dead, bases) = batch.0?;
         self.bases.insert_all(bases);
         if self.dead.len() > 0 {
-            dead = MergeByKey { left: self.dead.iter().peekable(), right: dead.iter().peekable() }
-                .cloned()
-                .collect();
+            dead = merge_by_key(self.dead.iter(), dead.iter()).cloned().collect();
         }
         Some(mem::replace(&mut self.dead, Tree::from_sorted(dead)))
     }
@@ -463,8 +406,8 @@ impl Keys {
     fn place_tombstone(&mut self, old: Option<&Record>, tombstone: &Record) {
         self.check_follows(tombstone, old);
         self.totals.add_superseded(tombstone);
-        self.dead.insert(tombstone.clone());
-        if let Some(old) = old {
+        let replaced = self.dead.insert(tombstone.clone());
+        if let Some(old) = old.or(replaced.as_ref()) {
             self.supersede(old);
         }
     }
@@ -523,7 +466,9 @@ impl Keys {
     }
 
     fn supersede(&mut self, old: &Record) {
-        if let Some(base) = self.retire(old) {
+        if old.is_tombstone() {
+            self.earlier.insert(old);
+        } else if let Some(base) = self.retire(old) {
             self.bases.insert(base);
         }
     }

@@ -20,6 +20,9 @@ use crate::{
 
 /// The total number of keys and bytes that a transaction may read while it is applied, if large
 /// reads are deferred. Reads beyond this are executed only when their response is needed.
+///
+/// A session keeps only the reads that were not deferred, so the replicated state depends on which
+/// reads fit a budget. A change of that needs a feature level.
 pub(super) const IMMEDIATE_READ_BUDGET: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 /// The number of MVCC records that a delete prefetches at a time. The records are scattered in
@@ -154,8 +157,7 @@ impl<'a> Writer<'a> {
                 Change::Put { create_revision: next.main, version: 1, lease, value }
             }
         };
-        let previous = newest.as_ref().map(Record::as_previous);
-        self.keys.append(Record::new(next, &request.key, change, previous));
+        self.keys.append(Record::new(next, &request.key, change, newest.as_ref()));
         self.changes += 1;
         let prev_kv = match &newest {
             Some(old) if request.prev_kv => old.key_value(&self.keys.values),
@@ -205,12 +207,8 @@ impl<'a> Writer<'a> {
         for some in doomed.chunks(PREFETCH_RECORDS) {
             read_ahead(some);
             for record in some {
-                let tombstone = Record::new(
-                    self.next_revision(),
-                    record.key(),
-                    Change::Delete,
-                    Some(record.as_previous()),
-                );
+                let tombstone =
+                    Record::new(self.next_revision(), record.key(), Change::Delete, Some(record));
                 self.keys.append_tombstone(record, tombstone, &mut batch);
                 self.changes += 1;
             }

@@ -74,8 +74,7 @@ fn put_in_place(keys: &mut Keys, revision: Revision, key: &[u8], change: Change<
     if change == Change::Delete && revision.main < compact_revision {
         keys.compacted_tombstones_mut().insert(revision, key);
     } else {
-        let previous = keys.newest(key).map(Record::as_previous);
-        keys.append(Record::new(revision, key, change, previous));
+        keys.append(Record::new(revision, key, change, keys.newest(key)));
     }
 }
 

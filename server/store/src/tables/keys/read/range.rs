@@ -11,16 +11,6 @@ use crate::{
     ValueError, Values,
 };
 
-/// The extent to which a range is counted at an old revision, where that means visiting the keys
-/// that were created or deleted since.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extent {
-    /// All keys of the range are counted.
-    Whole,
-    /// The read stops at the request's limit. The count in the response is then meaningless.
-    Limit,
-}
-
 /// The number of keys above which a read without filters or sorting streams its key-value pairs
 /// directly from the tree, instead of first collecting them in a list.
 const MAX_LISTED_KEYS: usize = 1024;
@@ -31,9 +21,8 @@ pub(crate) fn range(
     keys: &Keys,
     revision: i64,
     request: &RangeRequest,
-    extent: Extent,
 ) -> Result<RangeResponse, Rejection> {
-    let selection = select(keys, revision, request, extent, Budget::UNLIMITED)?;
+    let selection = select(keys, revision, request, Budget::UNLIMITED)?;
     Ok(selection.expect("without a limit nothing is given up").into_response())
 }
 
@@ -43,7 +32,6 @@ pub(crate) fn select(
     keys: &Keys,
     revision: i64,
     request: &RangeRequest,
-    extent: Extent,
     budget: Budget,
 ) -> Result<Option<Selection>, Rejection> {
     if request.revision > revision {
@@ -64,6 +52,10 @@ pub(crate) fn select(
         if budget == Budget::UNLIMITED && present.len() > MAX_LISTED_KEYS && is_in_place(request) {
             return Ok(Some(reading.select_in_place(keys.walk_latest(&interval))));
         }
+        if wants_last_keys(request) {
+            reading.cap = limit(request).saturating_add(1);
+            return Ok(reading.select(keys.live.descending(&interval))?);
+        }
         let Some(order) = creation_order(request) else { return Ok(reading.select(present)?) };
         reading.cap = limit(request).saturating_add(1);
         let max =
@@ -74,17 +66,13 @@ pub(crate) fn select(
     if request.revision < keys.compact_revision() {
         return Err(Rejection::Compacted);
     }
-    // At an old revision there may be any number of keys that are deleted by now, and each needs a
-    // search.
-    if budget != Budget::UNLIMITED && !matches!(interval, Interval::Point(_)) {
+    // Each later change can add a lookup that the budget does not count.
+    let is_recent = || keys.changes_from(request.revision + 1).nth(budget.keys / 4).is_none();
+    if budget != Budget::UNLIMITED && !matches!(interval, Interval::Point(_)) && !is_recent() {
         return Ok(None);
     }
-    reading.count = match extent {
-        Extent::Whole => {
-            count_unless_scanned(keys, request, Revision { main: request.revision + 1, sub: 0 })
-        }
-        Extent::Limit => Some(0),
-    };
+    let change = Revision { main: request.revision + 1, sub: 0 };
+    reading.count = count_unless_scanned(keys, request, change);
     Ok(reading.select(keys.iter_at(&interval, request.revision))?)
 }
 
@@ -95,7 +83,7 @@ pub(crate) fn select_checked(
     request: &RangeRequest,
     budget: Budget,
 ) -> Result<Option<Selection>, ValueError> {
-    select(keys, revision, request, Extent::Whole, budget).map_err(|rejection| match rejection {
+    select(keys, revision, request, budget).map_err(|rejection| match rejection {
         Rejection::Unreadable(error) => error,
         _ => panic!("revisions were checked before any write"),
     })
@@ -134,6 +122,12 @@ fn count_unless_scanned(keys: &Keys, request: &RangeRequest, change: Revision) -
 /// sort, so that it can be read directly from the tree.
 fn is_in_place(request: &RangeRequest) -> bool {
     !request.count_only && !has_filters(request) && is_in_order(request)
+}
+
+/// Whether the request asks for a limited number of keys from the end of its range.
+fn wants_last_keys(request: &RangeRequest) -> bool {
+    request.limit > 0
+        && (request.sort_target, request.sort_order) == (SortTarget::Key, SortOrder::Descend)
 }
 
 /// Returns the sort order if the request asks for a limited number of keys, sorted by create
@@ -208,7 +202,7 @@ impl Reading<'_> {
         let mut records: Vec<Record> = Vec::new();
         for record in present {
             keys += 1;
-            if records.len() < cap && passes_filters(record, request) {
+            if records.len() < cap && (!has_filters(request) || passes_filters(record, request)) {
                 bytes += record
                     .pair_bytes(request.keys_only && request.sort_target != SortTarget::Value);
                 records.push(record.clone());
@@ -359,6 +353,7 @@ mod tests {
         let page = RangeRequest { limit: 10, ..all.clone() };
         assert_eq!(looked_at(&store, &page), 11, "one more says that there are more");
         assert_eq!(looked_at(&store, &RangeRequest { count_only: true, ..all.clone() }), 0);
+        assert_eq!(looked_at(&store, &RangeRequest { sort_order: SortOrder::Descend, ..page }), 11);
         let sort_target = SortTarget::Create;
         let limit = 1;
         for sort_order in [SortOrder::Ascend, SortOrder::Descend] {
@@ -407,7 +402,8 @@ mod tests {
         assert_eq!(found(&limited, 100, 30), Some((2, 100)), "one more than the limit is fetched");
         assert_eq!(found(&limited, 2, 30), None);
         let past = RangeRequest { revision: 50, ..all };
-        assert_eq!(found(&past, 100, 1_000), None, "nobody knows how many have been there");
+        assert_eq!(found(&past, 100, 1_000), None, "too much has changed since");
+        assert_eq!(found(&past, 1_000, 1_000), Some((49, 49)));
         let point = RangeRequest { key: "001".into(), range_end: "".into(), ..past };
         assert_eq!(found(&point, 1, 10), Some((1, 1)));
     }

@@ -6,7 +6,7 @@ use super::*;
 
 const FIRST: Revision = Revision { main: 2, sub: 0 };
 
-fn put(revision: Revision, version: i64, previous: Option<Previous>) -> Record {
+fn put(revision: Revision, version: i64, previous: Option<&Record>) -> Record {
     let change =
         Change::Put { create_revision: 2, version, lease: 7, value: ValueView::Loaded(b"value") };
     Record::new(revision, b"key", change, previous)
@@ -27,22 +27,19 @@ fn a_record_whose_bytes_have_changed_is_not_intact() {
 fn record_fields_round_trip() {
     let first = put(FIRST, 1, None);
     assert_eq!(first.previous(), None);
-    let second = put(Revision { main: 3, sub: 1 }, 2, Some(first.as_previous()));
+    let second = put(Revision { main: 3, sub: 1 }, 2, Some(&first));
     assert_eq!(second.previous(), Some(first.as_previous()));
     assert_eq!(second.previous().map(|first| first.superseded_bytes()), Some(first.size_bytes()));
     let pair = second.key_value(&Values::default()).expect("a put has a pair");
     assert_eq!((&pair.key[..], &pair.value.clone().into_bytes()[..]), (&b"key"[..], &b"value"[..]));
     assert_eq!((pair.create_revision, pair.mod_revision, pair.version, pair.lease), (2, 3, 2, 7));
-    let tombstone = Record::new(
-        Revision { main: 4, sub: 0 },
-        b"key",
-        Change::Delete,
-        Some(second.as_previous()),
-    );
+    let tombstone =
+        Record::new(Revision { main: 4, sub: 0 }, b"key", Change::Delete, Some(&second));
     assert_eq!(
         (tombstone.change(), tombstone.key_value(&Values::default())),
         (Change::Delete, None)
     );
+    assert_eq!(tombstone.generation(), (2, Some(4)));
     assert_eq!(tombstone.as_previous().superseded_bytes(), 0);
 }
 
@@ -72,7 +69,7 @@ proptest! {
         let mut restored = Record::unlinked(revision, &key, change);
         prop_assert_eq!(restored.previous(), None);
         restored.follow(&before);
-        for record in [restored, Record::new(revision, &key, change, Some(before.as_previous()))] {
+        for record in [restored, Record::new(revision, &key, change, Some(&before))] {
             prop_assert_eq!(
                 (record.revision(), record.key(), record.change()),
                 (revision, &key[..], change)

@@ -7,7 +7,7 @@
 //! these queries, and so do reads at an old revision.
 
 mod by_creation;
-mod created_since;
+mod filtered;
 mod node;
 mod range;
 mod sorted;
@@ -15,11 +15,11 @@ mod sum;
 mod walk;
 
 pub(crate) use by_creation::{ByCreation, Order};
-use created_since::CreatedSince;
+use filtered::Filtered;
 use node::Child;
 pub(crate) use range::Range;
 pub(super) use sorted::{common_bytes, head};
-use sum::Sum;
+pub(crate) use sum::Sum;
 pub(crate) use walk::Walk;
 
 use super::interval::Interval;
@@ -98,10 +98,20 @@ impl Tree {
         ByCreation::new(&self.root, self.ranks(interval), order, created)
     }
 
-    /// Returns the records of a key range whose keys were created, or for tombstones deleted, at or
-    /// after `revision`, in key order.
-    pub(crate) fn created_since(&self, interval: &Interval<'_>, revision: i64) -> CreatedSince<'_> {
-        CreatedSince::new(&self.root, self.ranks(interval), revision)
+    /// Returns the records of a key range whose summaries pass `filter`, in key order. The filter
+    /// must also accept the summary of each subtree that has such a record.
+    pub(crate) fn filtered<F: Fn(Sum) -> bool>(
+        &self,
+        interval: &Interval<'_>,
+        filter: F,
+    ) -> Filtered<'_, F> {
+        let ranks = if filter(self.root.sum) { self.ranks(interval) } else { 0..0 };
+        Filtered::new(&self.root, ranks, filter)
+    }
+
+    /// Returns the records of a key range in descending key order, each by a search from the root.
+    pub(crate) fn descending(&self, interval: &Interval<'_>) -> impl Iterator<Item = &Record> {
+        self.ranks(interval).rev().map(|rank| self.root.at_rank(rank))
     }
 
     /// Returns the positions of a key range's records among all records, in key order.

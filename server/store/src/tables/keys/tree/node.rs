@@ -105,6 +105,21 @@ impl Child {
         }
     }
 
+    /// Returns the record that has `rank` records before it.
+    pub(super) fn at_rank(&self, mut rank: usize) -> &Record {
+        let children = match &*self.node {
+            Node::Leaf(records) => return &records[rank],
+            Node::Inner(children) => children,
+        };
+        for child in children.iter() {
+            if rank < child.sum.records {
+                return child.at_rank(rank);
+            }
+            rank -= child.sum.records;
+        }
+        unreachable!("a rank is below the number of records")
+    }
+
     /// Inserts a record, whose summary is `added`, into this subtree. Returns the record that it
     /// replaces, and the new right sibling if this node was split.
     pub(super) fn insert(

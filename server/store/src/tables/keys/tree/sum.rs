@@ -3,13 +3,13 @@
 use crate::tables::keys::record::Record;
 
 /// The summary of a subtree: its number of records, and their lowest and highest create revision.
-/// A tombstone counts as created at its own revision. An empty subtree has 0 records and an empty
-/// range of revisions.
+/// For tombstones, `last_created` is the highest revision of a delete instead, as in an interval
+/// tree. An empty subtree has 0 records and an empty range of revisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Sum {
+pub(crate) struct Sum {
     pub(super) records: usize,
-    pub(super) first_created: i64,
-    pub(super) last_created: i64,
+    pub(crate) first_created: i64,
+    pub(crate) last_created: i64,
 }
 
 impl Default for Sum {
@@ -20,8 +20,8 @@ impl Default for Sum {
 
 impl Sum {
     pub(super) fn from_record(record: &Record) -> Self {
-        let created = record.created_or_deleted();
-        Self { records: 1, first_created: created, last_created: created }
+        let (created, deleted) = record.generation();
+        Self { records: 1, first_created: created, last_created: deleted.unwrap_or(created) }
     }
 
     pub(super) fn add(&mut self, other: Sum) {
@@ -33,8 +33,9 @@ impl Sum {
     /// Returns the summary without `record`; `None` if that record has the lowest or highest create
     /// revision, so that the summary must be recomputed.
     pub(super) fn without(self, record: &Record) -> Option<Self> {
-        let created = record.created_or_deleted();
-        let is_inside = self.first_created < created && created < self.last_created;
+        let own = Self::from_record(record);
+        let is_inside =
+            self.first_created < own.first_created && own.last_created < self.last_created;
         is_inside.then(|| Self { records: self.records - 1, ..self })
     }
 }

@@ -72,6 +72,7 @@ fn check_reads(tree: &Tree, list: &BTreeMap<Bytes, Record>, start: &[u8], end: &
         let found = tree.range(&interval);
         assert_eq!(found.len(), expected.len());
         assert!(found.eq(expected.iter()), "the records of an interval, in order");
+        assert!(tree.descending(&interval).eq(expected.iter().rev()));
         let mut walk = tree.walk(&interval);
         assert_eq!(walk.len(), expected.len());
         for record in &expected {
@@ -81,7 +82,8 @@ fn check_reads(tree: &Tree, list: &BTreeMap<Bytes, Record>, start: &[u8], end: &
         assert!(walk.peek().is_none());
         for revision in [0, 700, 1500, i64::MAX] {
             let recent = expected.iter().filter(|record| record.create_revision() >= revision);
-            assert!(tree.created_since(&interval, revision).eq(recent), "created since {revision}");
+            let found = tree.filtered(&interval, |sum| sum.last_created >= revision);
+            assert!(found.eq(recent), "created since {revision}");
         }
         for order in [Order::FirstCreated, Order::LastCreated] {
             for created in [i64::MIN..=i64::MAX, 100..=200, i64::MIN..=-1] {

@@ -1,15 +1,15 @@
-//! The records whose keys were created or deleted recently, in key order.
+//! The records whose keys were created or deleted at certain revisions, in key order.
 
 use std::ops::Range;
 use std::slice;
 
 use super::node::{Child, Node};
-use crate::tables::keys::record::Record;
+use super::sum::Sum;
+use crate::tables::keys::record::{Record, read_ahead};
 
-/// An iterator over the records of a key range whose keys were created, or for tombstones deleted,
-/// at or after a revision. It skips the subtrees that have no such record.
-#[derive(Debug)]
-pub(crate) struct CreatedSince<'a> {
+/// An iterator over the records of a key range whose summaries pass a filter. It skips the subtrees
+/// whose summaries do not.
+pub(crate) struct Filtered<'a, F> {
     /// The remaining children of each ancestor of the current leaf, from the root down.
     above: Vec<slice::Iter<'a, Child>>,
     leaf: slice::Iter<'a, Record>,
@@ -17,19 +17,19 @@ pub(crate) struct CreatedSince<'a> {
     rank: usize,
     /// The requested key range, as such positions.
     ranks: Range<usize>,
-    revision: i64,
+    filter: F,
 }
 
-impl<'a> CreatedSince<'a> {
-    pub(super) fn new(root: &'a Child, ranks: Range<usize>, revision: i64) -> Self {
+impl<'a, F: Fn(Sum) -> bool> Filtered<'a, F> {
+    pub(super) fn new(root: &'a Child, ranks: Range<usize>, filter: F) -> Self {
         let above = if ranks.is_empty() { Vec::new() } else { vec![slice::from_ref(root).iter()] };
-        Self { above, leaf: slice::Iter::default(), rank: 0, ranks, revision }
+        Self { above, leaf: slice::Iter::default(), rank: 0, ranks, filter }
     }
 
     fn enter_or_skip(&mut self, child: &'a Child) {
         let end = self.rank + child.sum.records;
         match &*child.node {
-            _ if end <= self.ranks.start || child.sum.last_created < self.revision => {
+            _ if end <= self.ranks.start || !(self.filter)(child.sum) => {
                 self.rank = end;
             }
             Node::Inner(children) => self.above.push(children.iter()),
@@ -37,19 +37,20 @@ impl<'a> CreatedSince<'a> {
                 let skipped = self.ranks.start.saturating_sub(self.rank);
                 self.rank += skipped;
                 self.leaf = records.iter_from(skipped);
+                read_ahead(self.leaf.clone().take(self.ranks.end - self.rank));
             }
         }
     }
 }
 
-impl<'a> Iterator for CreatedSince<'a> {
+impl<'a, F: Fn(Sum) -> bool> Iterator for Filtered<'a, F> {
     type Item = &'a Record;
 
     fn next(&mut self) -> Option<&'a Record> {
         while self.rank < self.ranks.end {
             if let Some(record) = self.leaf.next() {
                 self.rank += 1;
-                if record.created_or_deleted() >= self.revision {
+                if (self.filter)(Sum::from_record(record)) {
                     return Some(record);
                 }
             } else if let Some(child) = self.above.last_mut()?.next() {

@@ -1,0 +1,57 @@
+//! The earlier generations of keys that were deleted and then created again.
+//!
+//! A generation, as in etcd, lasts from the creation of a key to its deletion. The latest one of
+//! each key is in the tree of present or of deleted keys. With the earlier ones in a third tree,
+//! the keys that existed at an old revision are found without reading any of their versions.
+
+use super::interval::Interval;
+use super::record::{Change, Record};
+use super::tree::{Sum, Tree};
+use crate::Revision;
+
+/// The tombstones that are not the newest record of their key, ordered by key and revision. A tree
+/// has one record for each key, so the entries are copies whose keys end with their revisions.
+#[derive(Debug, Clone, Default)]
+pub(super) struct EarlierGenerations(Tree);
+
+impl EarlierGenerations {
+    pub(super) fn insert(&mut self, tombstone: &Record) {
+        // The link to the original passes on its create revision.
+        let key = entry_key(tombstone);
+        self.0.insert(Record::new(tombstone.revision(), &key, Change::Delete, Some(tombstone)));
+    }
+
+    pub(super) fn remove(&mut self, tombstone: &Record) {
+        self.0.remove(&entry_key(tombstone));
+    }
+
+    /// Returns the entries for the keys in `interval` that pass `filter`: see [`Tree::filtered`].
+    /// Each has the revision and the create revision of its tombstone, but not the key.
+    pub(super) fn filtered<F: Fn(Sum) -> bool>(
+        &self,
+        interval: &Interval<'_>,
+        filter: F,
+    ) -> impl Iterator<Item = &Record> + use<'_, F> {
+        let start = escape(interval.start());
+        let end = match interval {
+            Interval::Point(_) => [&start[..], &ESCAPED_ZERO].concat(),
+            Interval::Span(_, end) => escape(end),
+            Interval::From(_) => return self.0.filtered(&Interval::From(&start), filter),
+        };
+        self.0.filtered(&Interval::Span(&start, &end), filter)
+    }
+}
+
+/// The end of a key in an entry. It sorts before any continuation of that key.
+const TERMINATOR: [u8; 2] = [0, 0];
+const ESCAPED_ZERO: [u8; 2] = [0, 1];
+
+/// Encodes a key so that it keeps its order, and has no [`TERMINATOR`].
+fn escape(key: &[u8]) -> Vec<u8> {
+    key.split(|&byte| byte == 0).collect::<Vec<_>>().join(&ESCAPED_ZERO[..])
+}
+
+fn entry_key(tombstone: &Record) -> Vec<u8> {
+    let Revision { main, sub } = tombstone.revision();
+    [&escape(tombstone.key())[..], &TERMINATOR, &main.to_be_bytes(), &sub.to_be_bytes()].concat()
+}

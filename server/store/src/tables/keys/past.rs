@@ -1,0 +1,147 @@
+//! The keys as they were at an old revision.
+//!
+//! A read first finds the [generations](super::generations) that existed then, from the summaries
+//! in the trees. Only for the keys that it returns does it go back through their versions.
+
+use std::cmp::Ordering;
+
+use super::interval::Interval;
+use super::record::Record;
+use super::state::{Keys, merge_by_key};
+use super::tree::Sum;
+use crate::Revision;
+
+impl Keys {
+    /// Returns the MVCC records that were current at revision `main` for the keys in `interval`, in
+    /// key order.
+    pub(crate) fn iter_at<'a>(
+        &'a self,
+        interval: &Interval<'_>,
+        main: i64,
+    ) -> impl Iterator<Item = &'a Record> {
+        assert!(main >= self.compact_revision, "no reads below the compact revision");
+        self.iter_before(interval, Revision { main: main + 1, sub: 0 })
+    }
+
+    /// Like [`Self::iter_at`], but for the state just before the sub-revision `change`, which may
+    /// be in the middle of a transaction.
+    pub(super) fn iter_before<'a>(
+        &'a self,
+        interval: &Interval<'_>,
+        change: Revision,
+    ) -> impl Iterator<Item = &'a Record> + use<'a> {
+        let existed = move |last: &&Record| self.existed_before(last, change);
+        let live = self.live.filtered(interval, move |sum| sum.first_created <= change.main);
+        let dead = self.dead.filtered(interval, spanning(change)).filter(existed);
+        let earlier = self.earlier.filtered(interval, spanning(change)).filter(existed);
+        let earlier = earlier.filter_map(|entry| self.find(entry.revision()));
+        merge_by_key(live.filter(existed), merge_by_key(dead, earlier))
+            .filter_map(move |last| self.as_of(last, change))
+    }
+
+    /// Counts the keys in `interval` just before the sub-revision `change`. Only the generations
+    /// that have begun or ended since then are visited.
+    pub(super) fn count_before(&self, interval: &Interval<'_>, change: Revision) -> usize {
+        let existed = |last: &&Record| self.existed_before(last, change);
+        let created = self.live.filtered(interval, |sum| sum.last_created >= change.main);
+        let dead = self.dead.filtered(interval, spanning(change));
+        let earlier = self.earlier.filtered(interval, spanning(change));
+        let deleted_count = dead.chain(earlier).filter(existed).count();
+        self.live.range(interval).len() - created.filter(|it| !existed(it)).count() + deleted_count
+    }
+
+    /// Whether the generation whose newest record is `last` existed just before `change`.
+    fn existed_before(&self, last: &Record, change: Revision) -> bool {
+        let (created, deleted) = last.generation();
+        if deleted.is_some() && last.revision() < change {
+            return false;
+        }
+        match created.cmp(&change.main) {
+            Ordering::Less => true,
+            // A create revision has no sub-revision, so the generation's first put must decide.
+            Ordering::Equal if change.sub > 0 => {
+                std::iter::successors(Some(last), |it| self.find(it.previous()?.revision))
+                    .find(|record| record.version() == 1)
+                    .is_some_and(|first| first.revision() < change)
+            }
+            Ordering::Equal | Ordering::Greater => false,
+        }
+    }
+
+    /// Walks back from `newest` through the versions of its key, and returns the latest version
+    /// before the revision `change`, if any.
+    fn as_of<'a>(&'a self, newest: &'a Record, change: Revision) -> Option<&'a Record> {
+        let mut record = newest;
+        while record.revision() >= change {
+            let previous = record.previous()?;
+            let farthest = previous.milestones.into_iter().find(|&milestone| milestone >= change);
+            record = self.find(farthest.unwrap_or(previous.revision))?;
+        }
+        Some(record)
+    }
+}
+
+/// Returns the filter for tombstones whose keys may have existed just before `change`.
+fn spanning(change: Revision) -> impl Fn(Sum) -> bool {
+    move |sum| (sum.first_created..=sum.last_created).contains(&change.main)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::ValueView;
+    use crate::tables::keys::record::Change;
+
+    /// Keys whose order a wrong escaping would change.
+    const KEYS: [&[u8]; 5] = [b"a", b"a\0", b"a\0\0", b"a\0\x01", b"a\x01"];
+
+    fn write(keys: &mut Keys, revision: Revision, key: &[u8], deletes: bool) {
+        let value = ValueView::Loaded(b"");
+        let put =
+            |create_revision, version| Change::Put { create_revision, version, lease: 0, value };
+        let change = match keys.latest(key) {
+            Some(_) if deletes => Change::Delete,
+            Some(old) => put(old.create_revision(), old.version() + 1),
+            None => put(revision.main, 1),
+        };
+        keys.append(Record::new(revision, key, change, keys.newest(key)));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn every_past_state_is_read_as_it_was(
+            transactions in prop::collection::vec(
+                prop::collection::vec((0..KEYS.len(), prop::bool::weighted(0.3)), 1..6),
+                10..80,
+            ),
+            [start, end] in prop::array::uniform2(prop::sample::select(&KEYS[..])),
+            compact_revision in 0..10_i64,
+        ) {
+            let intervals = [Interval::Point(end), Interval::Span(start, end), Interval::From(end)];
+            let mut keys = Keys::new();
+            let mut states = BTreeMap::new();
+            for changes in transactions {
+                for (sub, (key, deletes)) in (0..).zip(changes) {
+                    let revision = Revision { main: keys.revision() + 1, sub };
+                    states.insert(revision, keys.clone());
+                    write(&mut keys, revision, KEYS[key], deletes);
+                }
+                keys.advance_revision();
+            }
+            keys.compact(compact_revision).expect("the revision is there");
+            for (&change, state) in states.iter().filter(|(it, _)| it.main > compact_revision) {
+                for interval in &intervals {
+                    let expected = state.iter_latest(interval);
+                    prop_assert_eq!(keys.count_before(interval, change), expected.len());
+                    prop_assert!(keys.iter_before(interval, change).eq(expected));
+                }
+            }
+        }
+    }
+}
