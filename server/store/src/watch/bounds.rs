@@ -26,7 +26,7 @@ pub struct WatchBounds {
     pub pass_records: usize,
     /// The lengths of the segments in which the history is indexed by key, in revisions, longest
     /// first. Each must be positive.
-    pub segment_revisions: [i64; 3],
+    pub segment_revisions: [i64; 4],
     /// The number of responses that a stream with a non-empty queue sends before it reads the MVCC
     /// history again for its watches that are behind.
     pub pass_interval: usize,
@@ -51,7 +51,7 @@ impl Default for WatchBounds {
             response_bytes: 256 << 10,
             fragment_bytes: 2 << 20,
             pass_records: 10_000,
-            segment_revisions: [32_768, 2_048, 128],
+            segment_revisions: [32_768, 2_048, 128, 8],
             pass_interval: 64,
             revision_changes: 1024,
             revision_pairs: 64 << 10,

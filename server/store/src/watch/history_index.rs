@@ -96,5 +96,7 @@ impl HistoryIndex {
 /// Returns the part of `sorted` whose keys are in `range`.
 fn within<'a>(sorted: &'a [Record], range: &KeyRange) -> &'a [Record] {
     let rest = &sorted[sorted.partition_point(|record| record.key() < range.start())..];
-    &rest[..rest.partition_point(|record| range.contains(record.key()))]
+    let is_inside = |record: &Record| range.contains(record.key());
+    // Most segments have no match, and need no second search.
+    if rest.first().is_some_and(is_inside) { &rest[..rest.partition_point(is_inside)] } else { &[] }
 }

@@ -131,7 +131,7 @@ impl Run {
             response_bytes: 200,
             fragment_bytes: 150,
             pass_records: 4,
-            segment_revisions: [8, 4, 2],
+            segment_revisions: [16, 8, 4, 2],
             pass_interval: 2,
             own_queue_bytes: 100,
             revision_changes,

@@ -301,7 +301,7 @@ fn bounds(random: &mut Random) -> WatchBounds {
         queue_responses: random.pick(&[1, 8, 128]),
         response_bytes: random.pick(&[1, 500, 256 << 10]),
         pass_records: random.pick(&[1, 20, 10_000]),
-        segment_revisions: [32, 8, 2],
+        segment_revisions: [32, 8, 4, 2],
         pass_interval: random.pick(&[1, 64]),
         ..WatchBounds::default()
     }
