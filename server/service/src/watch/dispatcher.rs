@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::admission::memory_budget::Reservation;
 use crate::error::Error;
 use crate::metrics::WatchGauges;
+use crate::watch::delivery::Delivery;
 use crate::watch::eager_progress::EagerProgress;
 use crate::watch::hub::{Hub, Outgoing, StreamStatus, WatchCommand};
 use crate::watch::pins::Pins;
@@ -58,6 +59,7 @@ struct Subscriber {
 pub(crate) struct Dispatcher {
     watches: Watches,
     streams: BTreeMap<StreamId, Subscriber>,
+    delivery: Delivery,
     commands: mpsc::UnboundedReceiver<WatchCommand>,
     changes: PublishedChanges,
     pins: Pins,
@@ -88,6 +90,7 @@ impl Dispatcher {
         let dispatcher = Dispatcher {
             watches,
             streams: BTreeMap::new(),
+            delivery: Delivery::start(),
             commands,
             changes,
             pins,
@@ -279,11 +282,15 @@ impl Dispatcher {
     /// Moves ready responses into the outgoing channels of up to `MAX_SERVED` watch streams.
     /// Returns whether more streams may have responses ready.
     fn fill_outboxes(&mut self) -> bool {
-        for _ in 0..MAX_SERVED {
-            let Some(stream) = self.watches.next_ready() else { return false };
+        let mut served = 0;
+        while served < MAX_SERVED
+            && let Some(stream) = self.watches.next_ready()
+        {
             self.fill(stream);
+            served += 1;
         }
-        true
+        self.delivery.flush();
+        served == MAX_SERVED
     }
 
     /// Moves a stream's queued responses into its outgoing channel while there is space. If the
@@ -291,23 +298,27 @@ impl Dispatcher {
     fn fill(&mut self, stream: StreamId) {
         let Some(subscriber) = self.streams.get_mut(&stream) else { return };
         loop {
-            let permit = match subscriber.outbox.try_reserve() {
+            if self.watches.is_behind(stream) {
+                self.delivery.flush();
+            }
+            let permit = match subscriber.outbox.clone().try_reserve_owned() {
                 Ok(permit) => permit,
-                Err(TrySendError::Full(())) => {
+                Err(TrySendError::Full(outbox)) => {
+                    self.delivery.flush();
                     subscriber.status.is_full.store(true, Ordering::SeqCst);
                     // Try again: the stream may have emptied the outbox before it could see the
                     // flag.
-                    match subscriber.outbox.try_reserve() {
+                    match outbox.try_reserve_owned() {
                         Ok(permit) => permit,
                         Err(_) => return,
                     }
                 }
                 // The stream has been dropped, and sends `Close` itself.
-                Err(TrySendError::Closed(())) => return,
+                Err(TrySendError::Closed(_)) => return,
             };
             let Some(response) = self.watches.next_response(stream) else { break };
             match charge(&response, subscriber.reserved.as_ref()) {
-                Ok(reserved) => permit.send(Outgoing { response, reserved }),
+                Ok(reserved) => self.delivery.add(permit, Outgoing { response, reserved }),
                 Err(error) => {
                     drop(permit);
                     return self.end(stream, error);

@@ -346,6 +346,11 @@ impl Watches {
         self.streams.get(&stream).is_some_and(Stream::has_something)
     }
 
+    /// Whether the stream has a watch that is behind, so that its next response may take long.
+    pub fn is_behind(&self, stream: StreamId) -> bool {
+        self.streams.get(&stream).is_some_and(|it| !it.behind.is_empty())
+    }
+
     /// Returns the next response of a stream; call it when the stream can send. Returns `None` if
     /// there is nothing to send now.
     ///
