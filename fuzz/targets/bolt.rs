@@ -16,8 +16,8 @@ static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let bucket =
         |name, count| Bucket { name, pairs: Box::new(move || Box::new((0..count).map(pair))) };
     let mut bytes = Vec::new();
-    let Ok(()) = File::new(vec![bucket("key", 300), bucket("meta", 3)]).write(|page| {
-        bytes.extend_from_slice(page);
+    let Ok(()) = File::new(vec![bucket("key", 300), bucket("meta", 3)]).write(|piece| {
+        bytes.extend_from_slice(&piece);
         Ok::<_, Infallible>(())
     });
     bytes

@@ -10,6 +10,9 @@ use crate::{
     PAGE_BYTES, VERSION, checksum,
 };
 
+/// The unit in which a file is written: few enough bytes to stay in the CPU's cache.
+const PIECE_BYTES: usize = 256 << 10;
+
 /// An iterator over key-value pairs, in key order.
 pub type Pairs = Box<dyn Iterator<Item = (Bytes, Bytes)>>;
 
@@ -45,24 +48,32 @@ impl File {
         self.pages * PAGE_BYTES as u64
     }
 
-    /// Writes the file by passing each page, together with its overflow pages, to `sink`.
+    /// Writes the file by passing it to `sink` in pieces. The length of each but the last is a
+    /// multiple of 256 KiB.
     ///
     /// # Errors
     ///
     /// Returns the first error of `sink`.
-    pub fn write<E>(&self, mut sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        for transaction in [0, 1] {
-            sink(&self.meta(transaction))?;
-        }
-        sink(&page(2, FREELIST, 0, &[]))?;
-        let sink = |id, kind, gathered: &PageBuilder| sink(&gathered.encode(id, kind));
-        let mut pages = Pages { next: FIRST_PAGES, sink };
+    pub fn write<E>(&self, mut sink: impl FnMut(Bytes) -> Result<(), E>) -> Result<(), E> {
+        let mut piece = [self.meta(0), self.meta(1), page(2, FREELIST, 0, &[])].concat();
+        let append = |id, kind, gathered: &PageBuilder| {
+            gathered.encode(id, kind, &mut piece);
+            let length = piece.len() - piece.len() % PIECE_BYTES;
+            if length == 0 {
+                return Ok(());
+            }
+            let mut next = Vec::with_capacity(PIECE_BYTES + PIECE_BYTES / 4);
+            next.extend_from_slice(&piece[length..]);
+            piece.truncate(length);
+            sink(std::mem::replace(&mut piece, next).into())
+        };
+        let mut pages = Pages { next: FIRST_PAGES, sink: append };
         let root = pages.buckets(&self.buckets)?;
         assert!(
             (root, pages.next) == (self.root, self.pages),
             "both passes lay out the same pages"
         );
-        Ok(())
+        sink(piece.into())
     }
 
     fn meta(&self, transaction: u64) -> Vec<u8> {
@@ -82,21 +93,20 @@ impl File {
 /// Encodes a page with its header, padded with zeros to a multiple of the page size.
 fn page(id: u64, kind: u16, count: usize, contents: &[u8]) -> Vec<u8> {
     let length = (HEADER_BYTES + contents.len()).next_multiple_of(PAGE_BYTES);
-    let mut page = begin_page(id, kind, count, length);
+    let mut page = Vec::with_capacity(length);
+    begin_page(id, kind, count, length, &mut page);
     page.extend_from_slice(contents);
     page.resize(length, 0);
     page
 }
 
 /// Encodes the header of a page that takes `length` bytes with its overflow pages.
-fn begin_page(id: u64, kind: u16, count: usize, length: usize) -> Vec<u8> {
+fn begin_page(id: u64, kind: u16, count: usize, length: usize, page: &mut Vec<u8>) {
     let overflow = (length / PAGE_BYTES - 1) as u32;
-    let mut page = Vec::with_capacity(length);
     page.extend(id.to_le_bytes());
     page.extend(kind.to_le_bytes());
     page.extend((count as u16).to_le_bytes());
     page.extend(overflow.to_le_bytes());
-    page
 }
 
 /// Assigns consecutive ids to pages, and passes them to a sink in that order.
@@ -145,9 +155,10 @@ impl PageBuilder {
         self.elements.push(element);
     }
 
-    fn encode(&self, id: u64, kind: u16) -> Vec<u8> {
-        let mut page = begin_page(id, kind, self.elements.len(), self.length());
-        let mut key_offset = HEADER_BYTES + self.elements.len() * ELEMENT_BYTES;
+    fn encode(&self, id: u64, kind: u16, page: &mut Vec<u8>) {
+        let start = page.len();
+        begin_page(id, kind, self.elements.len(), self.length(), page);
+        let mut key_offset = start + HEADER_BYTES + self.elements.len() * ELEMENT_BYTES;
         for Element { flags, key, value, child } in &self.elements {
             // The position of the key counts from the element's own header.
             let position = (key_offset - page.len()) as u32;
@@ -163,8 +174,7 @@ impl PageBuilder {
             page.extend_from_slice(key);
             page.extend_from_slice(value);
         }
-        page.resize(self.length(), 0);
-        page
+        page.resize(start + self.length(), 0);
     }
 }
 

@@ -19,8 +19,8 @@ fn written(first: &Contents, second: &Contents) -> Bytes {
     };
     let file = File::new(vec![bucket("second", second), bucket("first", first)]);
     let mut bytes = Vec::new();
-    let Ok(()) = file.write(|page| {
-        bytes.extend_from_slice(page);
+    let Ok(()) = file.write(|piece| {
+        bytes.extend_from_slice(&piece);
         Ok::<_, Infallible>(())
     });
     assert_eq!(bytes.len() as u64, file.len_bytes());

@@ -203,8 +203,8 @@ mod tests {
             pairs: Box::new(move || Box::new(pairs.clone().into_iter())),
         });
         let mut file = Vec::new();
-        let Ok(()) = File::new(buckets.collect()).write(|page| {
-            file.extend_from_slice(page);
+        let Ok(()) = File::new(buckets.collect()).write(|piece| {
+            file.extend_from_slice(&piece);
             Ok::<_, Infallible>(())
         });
         file.into()

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message;
 use tenure_api::pb::authpb::Permission;
 use tenure_api::pb::etcdserverpb::SnapshotResponse;
@@ -31,6 +31,9 @@ use crate::version::STORAGE_VERSION;
 
 /// The size of the chunks in which the file is sent, as in etcd.
 const CHUNK_BYTES: usize = 32 << 10;
+/// The capacity of the queue to the connection. Chunks are produced eight at a time, and these
+/// should share one wake-up.
+const QUEUED_CHUNKS: usize = 16;
 
 /// The name of the bucket that holds the records of the znode tree, keyed by consecutive numbers.
 pub(crate) const ZNODES_BUCKET: &str = "tenureZnodes";
@@ -49,7 +52,7 @@ pub(crate) fn stream(
     read: ReadValue,
 ) -> Result<SnapshotStream, Error> {
     let permit = pool.backup_permit()?;
-    let (chunks, stream) = mpsc::channel(5);
+    let (chunks, stream) = mpsc::channel(QUEUED_CHUNKS);
     let final_status = chunks.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
     let runtime = Handle::current();
     let client = Reservation::for_current_client();
@@ -96,24 +99,19 @@ pub(crate) fn write(
     values.is_laid_out.store(true, Ordering::Relaxed);
     let mut remaining_bytes = file.len_bytes();
     let mut digest = Context::new(&SHA256);
-    let mut chunk = BytesMut::new();
     let mut send = |blob: Bytes, remaining_bytes| {
         let version = STORAGE_VERSION.to_owned();
         send(SnapshotResponse { header: None, remaining_bytes, blob, version })
     };
     file.write(|pages| {
         values.failure.get().cloned().map_or(Ok(()), Err)?;
-        digest.update(pages);
-        chunk.extend_from_slice(pages);
-        while chunk.len() >= CHUNK_BYTES {
-            remaining_bytes -= CHUNK_BYTES as u64;
-            send(chunk.split_to(CHUNK_BYTES).freeze(), remaining_bytes)?;
+        digest.update(&pages);
+        for chunk in pages.chunks(CHUNK_BYTES) {
+            remaining_bytes -= chunk.len() as u64;
+            send(pages.slice_ref(chunk), remaining_bytes)?;
         }
         Ok::<_, Error>(())
     })?;
-    if !chunk.is_empty() {
-        send(chunk.freeze(), 0)?;
-    }
     send(Bytes::copy_from_slice(digest.finish().as_ref()), 0)
 }
 
@@ -164,7 +162,7 @@ pub fn write_database(
     values.is_laid_out.store(true, Ordering::Relaxed);
     file.write(|pages| match values.failure.get() {
         Some(error) => Err(io::Error::other(error.to_string())),
-        None => out.write_all(pages),
+        None => out.write_all(&pages),
     })
 }
 
