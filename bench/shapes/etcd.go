@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-var etcdShapes = slices.Concat(rangeShapes, writeShapes, watchShapes, leaseShapes, maintenanceShapes)
+var etcdShapes = slices.Concat(rangeShapes, writeShapes, watchShapes, leaseShapes, authShapes, maintenanceShapes)
 
 var (
 	ctx   = context.Background()
@@ -86,6 +86,22 @@ var rangeShapes = []shape{
 	oldPages("old-pages", "written twice since", 0.3, func(n int) { fill(n); fill(n) }),
 	oldPages("old-pages-deleted", "deleted since", 0.8, func(int) { deleteAll() }),
 	oldPages("old-pages-recreated", "deleted and created since", 0.8, func(n int) { deleteAll(); fill(n) }),
+	{"old-pages-created", "old pages of a range whose N keys were created since", 50_000, 0.8, func(n int) func() {
+		revision := fill(0)
+		fill(n)
+		fill(n)
+		return repeat(100, func(at int) { expect(len(getFrom(at, v3.WithRev(revision), v3.WithLimit(100)).Kvs), 0) })
+	}},
+	{"old-range", "all of 2,000 keys at an old revision, each written N times since", 40, 0.8, func(n int) func() {
+		revision := fill(2000)
+		parallel(1, n, func(int) { fill(2000) })
+		return repeat(50, func(at int) { expect(len(getFrom(at, v3.WithRev(revision)).Kvs), 2000-at) })
+	}},
+	{"old-count", "the count of 5,000 keys at an old revision, each deleted and created N times since", 8, 0.8, func(n int) func() {
+		revision := fill(5000)
+		parallel(1, n, func(int) { deleteAll(); fill(5000) })
+		return repeat(50, func(at int) { expect(int(getFrom(at, v3.WithRev(revision), v3.WithCountOnly()).Count), 5000-at) })
+	}},
 	{"list", "N keys in pages of 500 at one revision, with a put between pages", 50_000, 0.15, func(n int) func() {
 		revision := fill(n)
 		return repeat(n/500, func(at int) {
@@ -138,29 +154,23 @@ var writeShapes = []shape{
 		fill(n)
 		return repeat(50, func(at int) { must(etcd().Compact(ctx, int64(at+2), v3.WithCompactPhysical())) })
 	}},
-	{"permissions", "grants to a role with N permissions and 10 users", 1000, 0.8, func(n int) func() {
-		grant := func(at int) {
-			must(etcd().RoleGrantPermission(ctx, "role", key(at), key(at)+"0", v3.PermissionType(v3.PermRead)))
-		}
-		must(etcd().RoleAdd(ctx, "role"))
-		parallel(16, n, grant)
-		for at := range 10 {
-			must(etcd().UserAddWithOptions(ctx, key(at), "", &v3.UserAddOptions{NoPassword: true}))
-			must(etcd().UserGrantRole(ctx, key(at), "role"))
-		}
-		return repeat(20, func(at int) { grant(n + at) })
+	{"compactions-hot", "the same, before N changes of 100 keys", 100_000, 0.8, func(n int) func() {
+		parallel(8, n/100, func(int) { fill(100) })
+		return repeat(50, func(at int) { must(etcd().Compact(ctx, int64(at+2), v3.WithCompactPhysical())) })
 	}},
+}
+
+// stream returns the context for a gRPC stream: the client shares one among the watches whose
+// metadata is equal.
+func stream(number int) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, "stream", strconv.Itoa(number))
 }
 
 // watch opens n watches of prefixes, spread over the given number of gRPC streams.
 func watch(n, streams int, prefix func(int) string, options ...v3.OpOption) []v3.WatchChan {
 	channels := make([]v3.WatchChan, n)
 	options = append(options, v3.WithPrefix())
-	parallel(64, n, func(at int) {
-		// The client shares a stream among the watches whose metadata is equal.
-		stream := metadata.AppendToOutgoingContext(ctx, "stream", strconv.Itoa(at%streams))
-		channels[at] = etcd().Watch(stream, prefix(at), options...)
-	})
+	parallel(64, n, func(at int) { channels[at] = etcd().Watch(stream(at%streams), prefix(at), options...) })
 	return channels
 }
 
@@ -201,6 +211,25 @@ var watchShapes = []shape{
 		channels := watch(n, n, allKeys)
 		return repeat(50, func(at int) { put(key(at)); receive(channels, 1) })
 	}},
+	{"fan-out-one-stream", "puts that N watches of one stream match", 1000, 0.8, func(n int) func() {
+		channels := watch(n, 1, allKeys)
+		return repeat(50, func(at int) { put(key(at)); receive(channels, 1) })
+	}},
+	{"watch-churn", "watches are created and canceled beside N others of their prefix", 4000, 0.8, func(n int) func() {
+		watch(n, 1, allKeys)
+		return repeat(1000, func(int) {
+			lifetime, cancel := context.WithCancel(stream(0))
+			etcd().Watch(lifetime, "k/", v3.WithPrefix())
+			cancel()
+		})
+	}},
+	{"progress", "progress requests on a stream with N watches", 2000, 0.8, func(n int) func() {
+		channels := watch(n, 1, key)
+		return repeat(50, func(int) {
+			check(etcd().RequestProgress(stream(0)))
+			parallel(1, n, func(at int) { <-channels[at] })
+		})
+	}},
 	{"watched-delete", "a delete of N keys that 20 streams watch", 20_000, 0.8, func(n int) func() {
 		channels := watch(20, 20, allKeys, v3.WithRev(fill(n)))
 		return func() { deleteAll(); receive(channels, n) }
@@ -214,7 +243,7 @@ func grant(n int) []v3.LeaseID {
 }
 
 var leaseShapes = []shape{
-	{"leases", "N leases are granted, listed and revoked", 10_000, 0.8, func(n int) func() {
+	{"leases", "N leases are granted, listed and revoked", 2000, 0.8, func(n int) func() {
 		return func() {
 			leases := grant(n)
 			parallel(1, 20, func(int) { must(etcd().Leases(ctx)) })
@@ -268,6 +297,10 @@ var maintenanceShapes = []shape{
 	{"hash", "hashes of N keys", 100_000, 0.8, func(n int) func() {
 		fill(n)
 		return repeat(10, func(int) { put("other"); must(etcd().HashKV(ctx, endpoints[0], 0)) })
+	}},
+	{"defragment", "defragmentations of N keys", 50_000, 0.8, func(n int) func() {
+		fill(n)
+		return repeat(3, func(int) { must(etcd().Defragment(ctx, endpoints[0])) })
 	}},
 	{"status", "the status and the members, with N keys", 50_000, 0.8, func(n int) func() {
 		fill(n)

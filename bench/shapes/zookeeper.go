@@ -78,6 +78,15 @@ var zooKeeperShapes = []shape{
 		must(conn.SetACL(root, append(acl, open...), -1))
 		return repeat(500, func(int) { must(conn.Set(root, nil, -1)) })
 	}),
+	znodes("zk-deep", "creates and reads at a depth of N", 400, 0.8, func(conn *zk.Conn, path string, n int) func() {
+		for range n {
+			path = must(conn.Create(path+"/d", nil, 0, open))
+		}
+		return func() {
+			createChildren(conn, path, 3000, 0)
+			parallel(128, 3000, func(at int) { getWatched(conn, child(path, at)) })
+		}
+	}),
 	znodes("zk-ephemerals", "a session with N watched ephemerals ends", 20_000, 0.8, func(conn *zk.Conn, root string, n int) func() {
 		owner := session(0)
 		createChildren(owner, root, n, zk.FlagEphemeral)
