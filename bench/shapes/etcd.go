@@ -197,6 +197,10 @@ func resume(name, what string, streams int) shape {
 var watchShapes = []shape{
 	resume("resume", "N watches of their own prefixes resume from behind 15 N puts of another key", 1),
 	resume("resume-streams", "the same, each on its own stream", 2000),
+	{"resume-large", "N watches of one stream each resume one event of 8 kB", 4000, 1, func(n int) func() {
+		fillCompressible(n)
+		return func() { receive(watch(n, 1, key, v3.WithRev(1)), 1) }
+	}},
 	{"replay", "10 watches replay N events with their previous values", 20_000, 0.8, func(n int) func() {
 		fill(n)
 		revision := fill(0)

@@ -124,6 +124,8 @@ pub(super) struct Stream {
     /// The ids of the watches that are behind.
     pub(super) behind: BTreeSet<i64>,
     pub(super) wants_progress: bool,
+    /// The id of the watch with a future start revision that last delayed a progress response.
+    blocking_watch: i64,
     /// The number of responses sent since the stream last read the history for its watches that are
     /// behind.
     sent_since_pass: usize,
@@ -359,12 +361,20 @@ impl Stream {
 
     /// Whether the stream has at least one watch, and none of its watches is behind or has a start
     /// revision above `revision + 1`.
-    pub(super) fn is_caught_up(&self, revision: i64) -> bool {
+    fn is_caught_up(&mut self, revision: i64) -> bool {
         let is_there = |watch: &Watch| match watch.position {
             Position::Live { from } => from <= revision + 1,
             Position::Cursor { .. } => false,
         };
-        self.behind.is_empty() && !self.watches.is_empty() && self.watches.values().all(is_there)
+        if !self.behind.is_empty() || self.watches.is_empty() {
+            return false;
+        }
+        // A pending request is checked after each write, so the search resumes where it ended.
+        let resume_at = self.blocking_watch;
+        let mut all = self.watches.range(resume_at..).chain(self.watches.range(..resume_at));
+        let Some((&id, _)) = all.find(|(_, watch)| !is_there(watch)) else { return true };
+        self.blocking_watch = id;
+        false
     }
 
     /// Reports `revision` to the watches with `progress_notify` that are up to date, unless an

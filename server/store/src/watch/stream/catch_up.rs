@@ -12,6 +12,9 @@ use crate::watch::intervals::Intervals;
 use crate::watch::matching::{LargeRevisions, Matches};
 use crate::watch::{Changes, WatchBody, WatchBounds};
 
+/// The number of lagging watches for which a pass may queue as much as one full response.
+const WATCHES_PER_RESPONSE: usize = 512;
+
 impl Stream {
     /// Reads the history once for all watches that are behind, and queues the changes that were
     /// found. Removes and returns the watches whose next revision was compacted.
@@ -97,13 +100,18 @@ impl Stream {
         for (id, next) in self.cursors() {
             interested.insert(&self.watches[&id].range, (id, next));
         }
-        let mut found: BTreeMap<i64, Vec<Arc<WatchEvent>>> = BTreeMap::new();
+        let mut found: BTreeMap<i64, (Vec<Arc<WatchEvent>>, usize)> = BTreeMap::new();
+        // A pass visits every watch that is behind, so its yield must grow with their number.
+        let max_bytes = bounds.response_bytes * self.behind.len().div_ceil(WATCHES_PER_RESPONSE);
         let mut bytes = 0;
+        let mut largest_bytes = 0;
         let mut seen = 0;
         let mut history = history.peekable();
         let mut matches = Matches::new();
         while let Some(revision) = history.peek().map(|record| record.revision().main) {
-            let is_enough = bytes >= bounds.response_bytes || seen >= bounds.pass_records;
+            let is_enough = bytes >= max_bytes
+                || largest_bytes >= bounds.response_bytes
+                || seen >= bounds.pass_records;
             let count = if is_enough {
                 None
             } else {
@@ -138,10 +146,13 @@ impl Stream {
                 for ((id, _), _) in pairs {
                     let event = change.event(self.watches[id].wants_previous());
                     bytes += event.bytes();
-                    found.entry(*id).or_default().push(event.clone());
+                    let (events, own_bytes) = found.entry(*id).or_default();
+                    events.push(event.clone());
+                    *own_bytes += event.bytes();
+                    largest_bytes = largest_bytes.max(*own_bytes);
                 }
             }
         }
-        (found.into_iter().map(|(id, list)| (id, Events(Source::List(list)))).collect(), until)
+        (found.into_iter().map(|(id, (list, _))| (id, Events(Source::List(list)))).collect(), until)
     }
 }
