@@ -46,11 +46,18 @@ struct ConnectionWatches {
     bytes: usize,
 }
 
+/// The watches of one path.
+#[derive(Debug, Clone)]
+struct PathWatches {
+    /// The ids of the watching connections in ascending order, each with its `WatchKinds` bits.
+    watchers: Vec<(u64, u8)>,
+    /// The number of watches of each kind.
+    counts: [u32; 4],
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Watches {
-    /// For each watched path, the ids of the watching connections in ascending order, each with its
-    /// `WatchKinds` bits.
-    by_path: BTreeMap<Arc<[u8]>, Vec<(u64, u8)>>,
+    by_path: BTreeMap<Arc<[u8]>, PathWatches>,
     by_connection: BTreeMap<u64, ConnectionWatches>,
     count: usize,
     /// The number of recursive watches. While it is zero, a change needs no lookup of the znode's
@@ -119,13 +126,13 @@ impl Watches {
     }
 
     fn mark_path(&mut self, path: &[u8], kinds: u8, event: EventSet) -> bool {
-        let Some((path, _)) = self.by_path.get_key_value(path) else { return false };
-        for (bit, events) in self.marked.entry(path.clone()).or_default().iter_mut().enumerate() {
-            if kinds & (1 << bit) != 0 {
-                *events |= event;
-            }
+        let Some((path, watches)) = self.by_path.get_key_value(path) else { return false };
+        let mut is_watched = false;
+        for bit in (0..4).filter(|&bit| kinds & (1 << bit) != 0 && watches.counts[bit] > 0) {
+            self.marked.entry(path.clone()).or_default()[bit] |= event;
+            is_watched = true;
         }
-        true
+        is_watched
     }
 
     /// Returns the marked events of each connection, and removes the one-shot watches that they
@@ -133,7 +140,7 @@ impl Watches {
     pub(super) fn fire(&mut self) -> Vec<(u64, EventSet)> {
         let mut fired = Vec::new();
         for (path, by_kind) in std::mem::take(&mut self.marked) {
-            for (connection, kinds) in self.by_path[&path].clone().into_iter().rev() {
+            for (connection, kinds) in self.by_path[&path].watchers.clone().into_iter().rev() {
                 let mut events = 0;
                 let mut consumed = 0;
                 for (bit, marked) in by_kind.into_iter().enumerate().filter(|&(_, it)| it != 0) {
@@ -157,7 +164,7 @@ impl Watches {
     }
 
     fn kinds(&self, connection: u64, path: &[u8]) -> u8 {
-        let Some(watchers) = self.by_path.get(path) else { return 0 };
+        let Some(PathWatches { watchers, .. }) = self.by_path.get(path) else { return 0 };
         watchers.binary_search_by_key(&connection, |(id, _)| *id).map_or(0, |at| watchers[at].1)
     }
 
@@ -171,7 +178,12 @@ impl Watches {
         self.recursive = self.recursive + is_recursive(kinds) - is_recursive(before);
         let shared =
             self.by_path.get_key_value(path).map_or_else(|| path.into(), |(path, _)| path.clone());
-        let watchers = self.by_path.entry(shared.clone()).or_insert_with(|| Vec::with_capacity(1));
+        let unwatched = || PathWatches { watchers: Vec::with_capacity(1), counts: [0; 4] };
+        let PathWatches { watchers, counts } =
+            self.by_path.entry(shared.clone()).or_insert_with(unwatched);
+        for (bit, count) in counts.iter_mut().enumerate() {
+            *count = *count + u32::from(kinds >> bit & 1) - u32::from(before >> bit & 1);
+        }
         match watchers.binary_search_by_key(&connection, |(id, _)| *id) {
             Ok(at) if kinds != 0 => watchers[at].1 = kinds,
             Ok(at) => {
@@ -191,5 +203,20 @@ impl Watches {
                 own.bytes += WATCH_BYTES + path.len();
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_does_not_visit_the_watchers_of_other_kinds() {
+        let mut watches = Watches::default();
+        watches.add(1, b"/p", WatchKinds::DATA);
+        watches.add(2, b"/p", WatchKinds::CHILD);
+        assert!(watches.mark(b"/p", EventType::ChildrenChanged, 1));
+        assert_eq!(watches.fire(), [(2, 1)]);
+        assert!(!watches.mark(b"/p", EventType::ChildrenChanged, 2));
     }
 }

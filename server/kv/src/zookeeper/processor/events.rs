@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use tenure_store::znodes::{Change, Readers};
+use tenure_store::znodes::{Change, Readers, perms};
 
 use super::Processor;
 
@@ -21,6 +21,8 @@ const MAX_EVENT_STEPS: usize = 32 << 20;
 const ACL_BYTES_PER_STEP: usize = 8;
 /// The size up to which ACLs are compared, so that events can share one check.
 const MAX_COMPARED_ACL_BYTES: usize = 1 << 10;
+/// The number of watchers from which indexing an ACL is cheaper than scanning it for each.
+const MIN_INDEXED_WATCHERS: usize = 8;
 
 impl<T> Processor<T> {
     /// Returns the ids of the connections that were closed since the last call because they had
@@ -54,11 +56,13 @@ impl<T> Processor<T> {
         let unassigned = std::mem::take(&mut self.unassigned);
         let acls: Vec<_> = unassigned
             .iter()
-            .map(|(node, set)| (LazyCell::new(|| Readers::new(node)), node.acl_bytes(), *set))
+            .map(|(node, set)| (LazyCell::new(|| Readers::new(node)), node, *set))
             .collect();
         let share = MAX_EVENT_STEPS / self.connections.len().max(1);
         let mut too_costly = BTreeSet::new();
-        for (id, mut events) in self.watches.fire() {
+        let fired = self.watches.fire();
+        let is_indexed = fired.len() >= MIN_INDEXED_WATCHERS;
+        for (id, mut events) in fired {
             let connection = self.connections.get_mut(&id).expect("a watch has a connection");
             if connection.is_closed {
                 self.release_watches(id);
@@ -69,12 +73,17 @@ impl<T> Processor<T> {
                 continue;
             }
             // As in ZooKeeper, a one-shot watch is consumed even if the ACL denies the event.
-            for (readers, acl_bytes, governed) in &acls {
+            for (readers, node, governed) in &acls {
                 if events & governed != 0 {
-                    let steps = 1 + acl_bytes / ACL_BYTES_PER_STEP;
+                    let steps = 1 + node.acl_bytes() / ACL_BYTES_PER_STEP;
                     connection.event_steps += steps;
                     self.event_steps += steps;
-                    if !readers.include(&connection.identities) {
+                    let may_read = if is_indexed {
+                        readers.include(&connection.identities)
+                    } else {
+                        node.permits(&connection.identities, perms::READ)
+                    };
+                    if !may_read {
                         events &= !governed;
                     }
                 }

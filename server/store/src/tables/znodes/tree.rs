@@ -203,8 +203,11 @@ impl Tree {
             .map(move |path| &path[name_at..])
     }
 
-    /// Counts the descendants of `node`. Takes time in proportion to their number.
+    /// Counts the descendants of `node`. Except for the root, this visits each of them.
     pub fn descendant_count(&self, node: &Node) -> usize {
+        if node.path() == b"/" {
+            return self.nodes.len() - 1;
+        }
         let levels = (path::depth(node.path()) + 1..)
             .map(|depth| self.nodes.paths_below(node.path(), depth, b"").count());
         levels.take_while(|&count| count > 0).sum()
