@@ -95,6 +95,19 @@ fn an_old_page_does_not_visit_other_generations() {
 }
 
 #[test]
+fn an_old_page_does_not_visit_the_keys_that_were_replaced_together() {
+    assert_flat(|size| {
+        let mut store = Store::new();
+        fill(&mut store, "b", size);
+        let revision = store.revision();
+        delete(&mut store, "b");
+        fill(&mut store, "b", size / 2);
+        fill(&mut store, "a", size);
+        first_page(&store, revision, size)
+    });
+}
+
+#[test]
 fn an_old_page_skips_most_later_versions() {
     let mut store = Store::new();
     for _ in 0..128 {

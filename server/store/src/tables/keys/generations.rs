@@ -6,13 +6,13 @@
 
 use super::interval::Interval;
 use super::record::{Change, Record};
-use super::tree::{Sum, Tree};
+use super::tree::{Existing, Tree};
 use crate::Revision;
 
 /// The tombstones that are not the newest record of their key, ordered by key and revision. A tree
 /// has one record for each key, so the entries are copies whose keys end with their revisions.
 #[derive(Debug, Clone, Default)]
-pub(super) struct EarlierGenerations(Tree);
+pub(super) struct EarlierGenerations(pub(super) Tree);
 
 impl EarlierGenerations {
     pub(super) fn insert(&mut self, tombstone: &Record) {
@@ -25,20 +25,23 @@ impl EarlierGenerations {
         self.0.remove(&entry_key(tombstone));
     }
 
-    /// Returns the entries for the keys in `interval` that pass `filter`: see [`Tree::filtered`].
-    /// Each has the revision and the create revision of its tombstone, but not the key.
-    pub(super) fn filtered<F: Fn(Sum) -> bool>(
+    /// Like [`Tree::existing`]. Each entry has the revision and the create revision of its
+    /// tombstone, but not the key.
+    pub(super) fn existing<F: Fn(&Record) -> bool>(
         &self,
         interval: &Interval<'_>,
-        filter: F,
-    ) -> impl Iterator<Item = &Record> + use<'_, F> {
+        change: Revision,
+        tie_break: F,
+    ) -> Existing<'_, F> {
         let start = escape(interval.start());
         let end = match interval {
             Interval::Point(_) => [&start[..], &ESCAPED_ZERO].concat(),
             Interval::Span(_, end) => escape(end),
-            Interval::From(_) => return self.0.filtered(&Interval::From(&start), filter),
+            Interval::From(_) => {
+                return self.0.existing(&Interval::From(&start), change, tie_break);
+            }
         };
-        self.0.filtered(&Interval::Span(&start, &end), filter)
+        self.0.existing(&Interval::Span(&start, &end), change, tie_break)
     }
 }
 

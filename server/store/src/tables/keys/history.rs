@@ -3,6 +3,7 @@
 //! A clone only increments two reference counts; a compaction drops whole blocks; a reader can
 //! continue from any revision.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -56,11 +57,35 @@ impl Block {
     }
 }
 
+/// The first and last revision of a block. Overlapping spans are equal, which is an order because
+/// blocks never overlap. So an ordinary lookup finds the block of a revision, which is several times
+/// faster than a search for the preceding key.
+#[derive(Debug, Clone, Copy, Eq)]
+struct Span(Revision, Revision);
+
+impl Ord for Span {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.0 > other.1).cmp(&(other.0 > self.1))
+    }
+}
+
+impl PartialOrd for Span {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Span {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
 /// An append-only sequence of MVCC records, ascending by revision, whose beginning can be dropped.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History {
-    /// Full blocks, by the revision of their first MVCC record.
-    sealed: OrdMap<Revision, Arc<Block>>,
+    /// Full blocks, by the revisions of their MVCC records.
+    sealed: OrdMap<Span, Arc<Block>>,
     /// The newest block of MVCC records, to which records are appended; never full.
     tail: Arc<Block>,
 }
@@ -74,7 +99,7 @@ impl History {
         Arc::make_mut(&mut self.tail).append(record, revision.sub);
         if self.tail.records.len() == BLOCK_RECORDS {
             let full = std::mem::take(&mut self.tail);
-            self.sealed.insert(full.records[0].revision(), full);
+            self.sealed.insert(Span(full.records[0].revision(), revision), full);
         }
     }
 
@@ -83,20 +108,17 @@ impl History {
     }
 
     pub(crate) fn get(&self, revision: Revision) -> Option<&Record> {
-        match self.tail.records.first().map(Record::revision) {
-            Some(first) if first <= revision => self.tail.lookup(first, revision),
-            Some(_) | None => {
-                let (first, block) = self.sealed.get_prev(&revision)?;
-                block.lookup(*first, revision)
-            }
+        if let Some((Span(first, _), block)) = self.sealed.get_key_value(&Span(revision, revision))
+        {
+            return block.lookup(*first, revision);
         }
+        let first = self.tail.records.first().map(Record::revision).filter(|&it| it <= revision)?;
+        self.tail.lookup(first, revision)
     }
 
     /// Returns the blocks that may have records at or after `start`.
     fn blocks_from(&self, start: Revision) -> impl Iterator<Item = &Arc<Block>> {
-        // The block that begins before `start` may hold it, or may end before it.
-        let first_block = self.sealed.get_prev(&start).map_or(start, |(first, _)| *first);
-        self.sealed.range(first_block..).map(|(_, block)| block).chain([&self.tail])
+        self.sealed.range(Span(start, start)..).map(|(_, block)| block).chain([&self.tail])
     }
 
     /// Returns the MVCC records whose main revision is at least `main`, in order.
@@ -124,9 +146,7 @@ impl History {
     /// Returns the first MVCC record at or after `start`, together with the rest of its block;
     /// `None` if there is no such record.
     pub(crate) fn run_from(&self, start: Revision) -> Option<Run> {
-        let before = self.sealed.get_prev(&start).map(|(_, block)| block);
-        let after = self.sealed.get_next(&start).map(|(_, block)| block);
-        before.into_iter().chain(after).chain([&self.tail]).find_map(|block| {
+        self.blocks_from(start).find_map(|block| {
             let next = block.rank(start);
             (next < block.records.len()).then(|| Run { block: Arc::clone(block), next })
         })
@@ -135,13 +155,11 @@ impl History {
     /// Drops the blocks whose changes are all below the revision `main`. Up to one block of changes
     /// below that revision may stay.
     pub(crate) fn drop_blocks_below(&mut self, main: i64) {
-        while let Some((first, block)) = self.sealed.get_min() {
-            let last = block.records.last().expect("a sealed block is full");
-            if last.revision().main >= main {
+        while let Some(&(span, _)) = self.sealed.get_min() {
+            if span.1.main >= main {
                 return;
             }
-            let first = *first;
-            self.sealed.remove(&first);
+            self.sealed.remove(&span);
         }
         if self.tail.records.last().is_some_and(|last| last.revision().main < main) {
             self.tail = Arc::default();

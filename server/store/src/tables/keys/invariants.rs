@@ -72,7 +72,7 @@ fn check_earlier(keys: &Keys) {
     let mut expected: Vec<_> = keys.changes_from(0).filter(is_earlier).collect();
     expected.sort_by_key(|&record| record.key());
     let span = |record: &Record| (record.create_revision(), record.revision());
-    let entries = keys.earlier.filtered(&Interval::From(b""), |_| true);
+    let entries = keys.earlier.0.iter();
     assert!(entries.map(span).eq(expected.into_iter().map(span)), "all generations are indexed");
 }
 

@@ -3,12 +3,10 @@
 //! A read first finds the [generations](super::generations) that existed then, from the summaries
 //! in the trees. Only for the keys that it returns does it go back through their versions.
 
-use std::cmp::Ordering;
-
 use super::interval::Interval;
 use super::record::Record;
 use super::state::{Keys, merge_by_key};
-use super::tree::Sum;
+use super::tree::Existing;
 use crate::Revision;
 
 impl Keys {
@@ -30,42 +28,41 @@ impl Keys {
         interval: &Interval<'_>,
         change: Revision,
     ) -> impl Iterator<Item = &'a Record> + use<'a> {
-        let existed = move |last: &&Record| self.existed_before(last, change);
-        let live = self.live.filtered(interval, move |sum| sum.first_created <= change.main);
-        let dead = self.dead.filtered(interval, spanning(change)).filter(existed);
-        let earlier = self.earlier.filtered(interval, spanning(change)).filter(existed);
+        let [live, dead, earlier] = self.generations_before(interval, change);
         let earlier = earlier.filter_map(|entry| self.find(entry.revision()));
-        merge_by_key(live.filter(existed), merge_by_key(dead, earlier))
+        merge_by_key(live, merge_by_key(dead, earlier))
             .filter_map(move |last| self.as_of(last, change))
     }
 
-    /// Counts the keys in `interval` just before the sub-revision `change`. Only the generations
-    /// that have begun or ended since then are visited.
+    /// Counts the keys in `interval` just before the sub-revision `change`.
     pub(super) fn count_before(&self, interval: &Interval<'_>, change: Revision) -> usize {
-        let existed = |last: &&Record| self.existed_before(last, change);
-        let created = self.live.filtered(interval, |sum| sum.last_created >= change.main);
-        let dead = self.dead.filtered(interval, spanning(change));
-        let earlier = self.earlier.filtered(interval, spanning(change));
-        let deleted_count = dead.chain(earlier).filter(existed).count();
-        self.live.range(interval).len() - created.filter(|it| !existed(it)).count() + deleted_count
+        self.generations_before(interval, change).into_iter().map(Iterator::count).sum()
+    }
+
+    /// Returns the generations that existed just before `change`, from each of the three trees.
+    fn generations_before<'a>(
+        &'a self,
+        interval: &Interval<'_>,
+        change: Revision,
+    ) -> [Existing<'a, impl Fn(&Record) -> bool + use<'a>>; 3] {
+        let tie_break = move |last: &Record| self.spans_change(last, change);
+        [
+            self.live.existing(interval, change, tie_break),
+            self.dead.existing(interval, change, tie_break),
+            self.earlier.existing(interval, change, tie_break),
+        ]
     }
 
     /// Whether the generation whose newest record is `last` existed just before `change`.
-    fn existed_before(&self, last: &Record, change: Revision) -> bool {
-        let (created, deleted) = last.generation();
-        if deleted.is_some() && last.revision() < change {
+    fn spans_change(&self, last: &Record, change: Revision) -> bool {
+        if last.is_tombstone() && last.revision() < change {
             return false;
         }
-        match created.cmp(&change.main) {
-            Ordering::Less => true,
-            // A create revision has no sub-revision, so the generation's first put must decide.
-            Ordering::Equal if change.sub > 0 => {
-                std::iter::successors(Some(last), |it| self.find(it.previous()?.revision))
-                    .find(|record| record.version() == 1)
-                    .is_some_and(|first| first.revision() < change)
-            }
-            Ordering::Equal | Ordering::Greater => false,
-        }
+        // A create revision has no sub-revision, so the generation's first put may have to decide.
+        last.create_revision() < change.main
+            || std::iter::successors(Some(last), |it| self.find(it.previous()?.revision))
+                .find(|record| record.version() == 1)
+                .is_some_and(|first| first.revision() < change)
     }
 
     /// Walks back from `newest` through the versions of its key, and returns the latest version
@@ -79,11 +76,6 @@ impl Keys {
         }
         Some(record)
     }
-}
-
-/// Returns the filter for tombstones whose keys may have existed just before `change`.
-fn spanning(change: Revision) -> impl Fn(Sum) -> bool {
-    move |sum| (sum.first_created..=sum.last_created).contains(&change.main)
 }
 
 #[cfg(test)]

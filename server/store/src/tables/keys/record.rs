@@ -402,6 +402,7 @@ impl Record {
     }
 
     /// The revision that created the key and, for a tombstone, the revision that deleted it.
+    #[inline]
     pub(crate) fn generation(&self) -> (i64, Option<i64>) {
         let [_, main, _, version, since_creation] = leading(self.parts().0);
         (main.wrapping_sub(since_creation) as i64, (version == 1).then_some(main as i64))

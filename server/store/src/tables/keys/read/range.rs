@@ -66,9 +66,9 @@ pub(crate) fn select(
     if request.revision < keys.compact_revision() {
         return Err(Rejection::Compacted);
     }
-    // Each later change can add a lookup that the budget does not count.
-    let is_recent = || keys.changes_from(request.revision + 1).nth(budget.keys / 4).is_none();
-    if budget != Budget::UNLIMITED && !matches!(interval, Interval::Point(_)) && !is_recent() {
+    // At an old revision there may be any number of keys that are deleted by now, and each needs a
+    // search.
+    if budget != Budget::UNLIMITED && !matches!(interval, Interval::Point(_)) {
         return Ok(None);
     }
     let change = Revision { main: request.revision + 1, sub: 0 };
@@ -402,8 +402,7 @@ mod tests {
         assert_eq!(found(&limited, 100, 30), Some((2, 100)), "one more than the limit is fetched");
         assert_eq!(found(&limited, 2, 30), None);
         let past = RangeRequest { revision: 50, ..all };
-        assert_eq!(found(&past, 100, 1_000), None, "too much has changed since");
-        assert_eq!(found(&past, 1_000, 1_000), Some((49, 49)));
+        assert_eq!(found(&past, 100, 1_000), None, "nobody knows how many have been there");
         let point = RangeRequest { key: "001".into(), range_end: "".into(), ..past };
         assert_eq!(found(&point, 1, 10), Some((1, 1)));
     }

@@ -7,7 +7,7 @@
 //! these queries, and so do reads at an old revision.
 
 mod by_creation;
-mod filtered;
+mod existing;
 mod node;
 mod range;
 mod sorted;
@@ -15,15 +15,16 @@ mod sum;
 mod walk;
 
 pub(crate) use by_creation::{ByCreation, Order};
-use filtered::Filtered;
+pub(crate) use existing::Existing;
 use node::Child;
 pub(crate) use range::Range;
 pub(super) use sorted::{common_bytes, head};
-pub(crate) use sum::Sum;
+use sum::Sum;
 pub(crate) use walk::Walk;
 
 use super::interval::Interval;
 use super::record::Record;
+use crate::Revision;
 
 /// A persistent B+ tree with at most one MVCC record (a put or a tombstone) per key.
 #[derive(Debug, Clone, Default)]
@@ -98,15 +99,15 @@ impl Tree {
         ByCreation::new(&self.root, self.ranks(interval), order, created)
     }
 
-    /// Returns the records of a key range whose summaries pass `filter`, in key order. The filter
-    /// must also accept the summary of each subtree that has such a record.
-    pub(crate) fn filtered<F: Fn(Sum) -> bool>(
+    /// Returns the records of a key range whose keys existed just before `change`, in key order.
+    /// `tie_break` decides that for keys that the same transaction has created or deleted.
+    pub(crate) fn existing<F: Fn(&Record) -> bool>(
         &self,
         interval: &Interval<'_>,
-        filter: F,
-    ) -> Filtered<'_, F> {
-        let ranks = if filter(self.root.sum) { self.ranks(interval) } else { 0..0 };
-        Filtered::new(&self.root, ranks, filter)
+        change: Revision,
+        tie_break: F,
+    ) -> Existing<'_, F> {
+        Existing::new(&self.root, self.ranks(interval), change, tie_break)
     }
 
     /// Returns the records of a key range in descending key order, each by a search from the root.

@@ -80,10 +80,11 @@ fn check_reads(tree: &Tree, list: &BTreeMap<Bytes, Record>, start: &[u8], end: &
             walk.pass();
         }
         assert!(walk.peek().is_none());
-        for revision in [0, 700, 1500, i64::MAX] {
-            let recent = expected.iter().filter(|record| record.create_revision() >= revision);
-            let found = tree.filtered(&interval, |sum| sum.last_created >= revision);
-            assert!(found.eq(recent), "created since {revision}");
+        for main in [0, 700, 1500, i64::MAX] {
+            let older = || expected.iter().filter(|record| record.create_revision() < main);
+            let found = || tree.existing(&interval, Revision { main, sub: 0 }, |_| unreachable!());
+            assert!(found().eq(older()), "existing before {main}");
+            assert_eq!(found().count(), older().count());
         }
         for order in [Order::FirstCreated, Order::LastCreated] {
             for created in [i64::MIN..=i64::MAX, 100..=200, i64::MIN..=-1] {
