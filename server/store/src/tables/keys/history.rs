@@ -58,8 +58,8 @@ impl Block {
 }
 
 /// The first and last revision of a block. Overlapping spans are equal, which is an order because
-/// blocks never overlap. So an ordinary lookup finds the block of a revision, which is several times
-/// faster than a search for the preceding key.
+/// blocks never overlap. So an ordinary lookup finds the block of a revision, which is several
+/// times faster than a search for the preceding key.
 #[derive(Debug, Clone, Copy, Eq)]
 struct Span(Revision, Revision);
 

@@ -1,10 +1,10 @@
 //! The keys, with their revisions and their history.
 //!
 //! Reading order: `request`, `response` and `check` (requests and responses), `record`, `history`,
-//! `bases`, `tree`, `generations`, `totals`, `values` and `state` (the data), `past`, `read`,
-//! `write`, `txn`, `compaction` and `command` (the operations), `needs` and `lost` (values that
-//! cannot be read), `codec`, `checkpoint` and `hash_kv` (encodings), `invariants`, and `table` (the
-//! common interface of all tables).
+//! `bases`, `tree`, `totals`, `values` and `state` (the data), `read`, `write`, `txn`, `compaction`
+//! and `command` (the operations), `needs` and `lost` (values that cannot be read), `codec`,
+//! `checkpoint` and `hash_kv` (encodings), `invariants`, and `table` (the common interface of all
+//! tables).
 
 pub(crate) mod bases;
 pub(crate) mod check;
@@ -12,7 +12,6 @@ pub(crate) mod checkpoint;
 pub(crate) mod codec;
 pub(crate) mod command;
 pub(crate) mod compaction;
-mod generations;
 pub(crate) mod hash_kv;
 pub(crate) mod history;
 pub(crate) mod interval;
@@ -20,7 +19,6 @@ pub(crate) mod invariants;
 pub(crate) mod lost;
 pub(crate) mod needs;
 mod numbers;
-mod past;
 pub(crate) mod read;
 pub(crate) mod record;
 pub(crate) mod request;

@@ -8,6 +8,7 @@
 
 mod by_creation;
 mod existing;
+pub(super) mod generations;
 mod node;
 mod range;
 mod sorted;

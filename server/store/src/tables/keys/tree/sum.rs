@@ -49,8 +49,8 @@ impl Sum {
         self.last_deleted = self.last_deleted.max(other.last_deleted);
     }
 
-    /// Returns the summary without `record`; `None` if that record may be the only one with a lowest
-    /// or highest revision, so that the summary must be recomputed.
+    /// Returns the summary without `record`; `None` if that record may be the only one with a
+    /// lowest or highest revision, so that the summary must be recomputed.
     pub(super) fn without(self, record: &Record) -> Option<Self> {
         let own = Self::from_record(record);
         let stays = |first, own, last| first == last || first < own && own < last;

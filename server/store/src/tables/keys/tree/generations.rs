@@ -4,30 +4,30 @@
 //! each key is in the tree of present or of deleted keys. With the earlier ones in a third tree,
 //! the keys that existed at an old revision are found without reading any of their versions.
 
-use super::interval::Interval;
-use super::record::{Change, Record};
-use super::tree::{Existing, Tree};
+use super::{Existing, Tree};
 use crate::Revision;
+use crate::tables::keys::interval::Interval;
+use crate::tables::keys::record::{Change, Record};
 
 /// The tombstones that are not the newest record of their key, ordered by key and revision. A tree
 /// has one record for each key, so the entries are copies whose keys end with their revisions.
 #[derive(Debug, Clone, Default)]
-pub(super) struct EarlierGenerations(pub(super) Tree);
+pub(crate) struct EarlierGenerations(pub(crate) Tree);
 
 impl EarlierGenerations {
-    pub(super) fn insert(&mut self, tombstone: &Record) {
+    pub(crate) fn insert(&mut self, tombstone: &Record) {
         // The link to the original passes on its create revision.
         let key = entry_key(tombstone);
         self.0.insert(Record::new(tombstone.revision(), &key, Change::Delete, Some(tombstone)));
     }
 
-    pub(super) fn remove(&mut self, tombstone: &Record) {
+    pub(crate) fn remove(&mut self, tombstone: &Record) {
         self.0.remove(&entry_key(tombstone));
     }
 
     /// Like [`Tree::existing`]. Each entry has the revision and the create revision of its
     /// tombstone, but not the key.
-    pub(super) fn existing<F: Fn(&Record) -> bool>(
+    pub(crate) fn existing<F: Fn(&Record) -> bool>(
         &self,
         interval: &Interval<'_>,
         change: Revision,

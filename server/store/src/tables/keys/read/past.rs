@@ -1,13 +1,13 @@
 //! The keys as they were at an old revision.
 //!
-//! A read first finds the [generations](super::generations) that existed then, from the summaries
-//! in the trees. Only for the keys that it returns does it go back through their versions.
+//! A read first finds the generations that existed then, from the summaries in the trees.
+//! Only for the keys that it returns does it go back through their versions.
 
-use super::interval::Interval;
-use super::record::Record;
-use super::state::{Keys, merge_by_key};
-use super::tree::Existing;
 use crate::Revision;
+use crate::tables::keys::interval::Interval;
+use crate::tables::keys::record::Record;
+use crate::tables::keys::state::{Keys, merge_by_key};
+use crate::tables::keys::tree::Existing;
 
 impl Keys {
     /// Returns the MVCC records that were current at revision `main` for the keys in `interval`, in
@@ -23,7 +23,7 @@ impl Keys {
 
     /// Like [`Self::iter_at`], but for the state just before the sub-revision `change`, which may
     /// be in the middle of a transaction.
-    pub(super) fn iter_before<'a>(
+    pub(crate) fn iter_before<'a>(
         &'a self,
         interval: &Interval<'_>,
         change: Revision,
@@ -35,7 +35,7 @@ impl Keys {
     }
 
     /// Counts the keys in `interval` just before the sub-revision `change`.
-    pub(super) fn count_before(&self, interval: &Interval<'_>, change: Revision) -> usize {
+    pub(crate) fn count_before(&self, interval: &Interval<'_>, change: Revision) -> usize {
         self.generations_before(interval, change).into_iter().map(Iterator::count).sum()
     }
 
