@@ -79,11 +79,15 @@ impl Load {
         let began = Instant::now();
         let bytes = (self.bytes_per_s / self.requests_per_s) as usize;
         let mut requests = JoinSet::new();
-        let is_running = |_: &Client| began.elapsed() < self.warm_up + MEASURED_TIME;
-        for client in clients.iter().cloned().cycle().take_while(is_running) {
+        let is_running = |_: &(Client, usize)| began.elapsed() < self.warm_up + MEASURED_TIME;
+        let clients = clients.iter().cloned().zip(self.members.iter().copied());
+        for (client, member) in clients.cycle().take_while(is_running) {
             let counts = began.elapsed() >= self.warm_up;
             requests.spawn_local(async move {
                 let (put, read) = tokio::join!(client.put_padding(bytes), client.can_read());
+                if let Err(status) = &put {
+                    tracing::info!("a put at n{} has failed: {}", member + 1, status.message());
+                }
                 counts.then_some((put.is_ok(), read))
             });
             sleep(Duration::from_millis(1000 / self.requests_per_s)).await;
