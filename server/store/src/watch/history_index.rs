@@ -95,6 +95,12 @@ impl HistoryIndex {
 
 /// Returns the part of `sorted` whose keys are in `range`.
 fn within<'a>(sorted: &'a [Record], range: &KeyRange) -> &'a [Record] {
+    // The two ends are in the CPU's cache, while each step of a search is a cache miss.
+    let (Some(first), Some(last)) = (sorted.first(), sorted.last()) else { return &[] };
+    let is_below = range.start() <= first.key() && !range.contains(first.key());
+    if is_below || last.key() < range.start() {
+        return &[];
+    }
     let rest = &sorted[sorted.partition_point(|record| record.key() < range.start())..];
     let is_inside = |record: &Record| range.contains(record.key());
     // Most segments have no match, and need no second search.
