@@ -183,8 +183,22 @@ impl ValueSource {
         let Value::Stored(stored) = &value else { return value };
         let read = || (self.read)(stored).map_err(|error| self.failure.set(error)).ok();
         let bytes = self.is_laid_out.load(Ordering::Relaxed).then(read).flatten();
-        bytes.unwrap_or_else(|| vec![0; value.len()].into()).into()
+        bytes.unwrap_or_else(|| zeros(value.len())).into()
     }
+
+    fn encode(&self, pair: &impl Message) -> Bytes {
+        if self.is_laid_out.load(Ordering::Relaxed) {
+            pair.encode_to_vec().into()
+        } else {
+            zeros(pair.encoded_len())
+        }
+    }
+}
+
+/// Returns `len` zero bytes, without allocating unless they are many.
+fn zeros(len: usize) -> Bytes {
+    static ZEROS: [u8; 64 << 10] = [0; _];
+    ZEROS.get(..len).map_or_else(|| vec![0; len].into(), Bytes::from_static)
 }
 
 /// A record of the `lease` bucket: etcd's `leasepb.Lease`.
@@ -245,7 +259,7 @@ fn change((revision, event): (Revision, Event), values: &ValueSource) -> (Bytes,
             tenure_api::pb::mvccpb::KeyValue { key: event.kv.key, ..Default::default() }
         }
     };
-    (key.into(), pair.encode_to_vec().into())
+    (key.into(), values.encode(&pair))
 }
 
 /// Sorts the key-value pairs of a small bbolt bucket by key. Returns a function that creates an
