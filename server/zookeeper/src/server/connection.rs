@@ -448,6 +448,7 @@ impl Connection {
         if let Some((command, bytes)) = command {
             // The previous proposal can be dropped: the processor has already received its outcome.
             self.proposal = Some(Box::pin(propose(self.server.service.clone(), command, bytes)));
+            self.server.proposed.notify_one();
         }
         if usage.is_closed && !matches!(self.stage, Stage::Closed(_)) {
             self.stage = Stage::Closed(Instant::now() + LINGER);

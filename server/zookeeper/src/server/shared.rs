@@ -36,6 +36,8 @@ pub(super) struct Server {
     pub(super) options: Arc<Options>,
     pub(super) port: u16,
     pub(super) started: Instant,
+    /// The signal that a connection has proposed an entry.
+    pub(super) proposed: Notify,
     state: Mutex<State>,
 }
 
@@ -168,7 +170,14 @@ impl Server {
             excesses,
             slow_watchers,
         });
-        Server { service, options: Arc::new(options), port, started: Instant::now(), state }
+        Server {
+            service,
+            options: Arc::new(options),
+            port,
+            started: Instant::now(),
+            proposed: Notify::new(),
+            state,
+        }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
@@ -200,6 +209,9 @@ impl Server {
     /// keeps them working while the disks stall. Runs until it is dropped.
     pub(super) async fn renew_overdue(self: Arc<Self>) {
         loop {
+            while !self.lock().processor.has_entries_in_flight() {
+                self.proposed.notified().await;
+            }
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;
             let overdue = self.lock().processor.overdue_renewal(self.now());
             if let Some((renewal, command)) = overdue

@@ -32,7 +32,8 @@ impl<T> Processor<T> {
     /// log entry, and whose next request is a ping or a local read. Returns the command with a
     /// `Renewal` that lists these connections, or `None` if there are none.
     ///
-    /// The caller should call this several times a second, pass the command to
+    /// While [entries are in flight](Processor::has_entries_in_flight), the caller should call this
+    /// several times a second, pass the command to
     /// [`extend_timers`](tenure_replica::Replica::extend_timers), and call
     /// [`Processor::on_renewed`] if that succeeds.
     pub fn overdue_renewal(&self, now: Time) -> Option<(Renewal, TreeCommand)> {
@@ -49,6 +50,11 @@ impl<T> Processor<T> {
             self.connections.iter().filter_map(overdue).take(MAX_SESSIONS).unzip();
         (!sessions.is_empty())
             .then_some((Renewal { since: now, connections }, TreeCommand::Renew(sessions)))
+    }
+
+    /// Whether any connection waits for a log entry.
+    pub fn has_entries_in_flight(&self) -> bool {
+        self.connections.values().any(|connection| connection.in_flight.is_some())
     }
 
     /// Records that the cluster has renewed the sessions in `renewal`, so that their connections
