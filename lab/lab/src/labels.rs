@@ -141,6 +141,7 @@ impl Names {
             Command::Users(_) => "users",
             Command::Znodes(command) => return crate::znodes::entry(command),
             Command::Cluster(_) => "version",
+            Command::Quotas(_) => "quota",
             Command::Sessions(inner) => return self.command_label(&inner.command),
             Command::AsUser(inner) => return self.command_label(&inner.command),
         };

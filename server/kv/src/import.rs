@@ -112,6 +112,7 @@ fn other_tables(state: &Snapshot, jump_revision: bool) -> Result<Imported, Check
         is_auth_enabled: users.is_enabled(),
         auth_revision: users.revision(),
         alarms: Vec::new(),
+        quotas: state.quotas().to_commands(),
         tree: Tree::restored(state.tree().backup(), jump_revision)
             .ok_or(CheckpointError::Invalid { why: "the znodes cannot be restored" })?,
         applied_index: 1,

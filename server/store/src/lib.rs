@@ -78,6 +78,8 @@ pub use tables::keys::txn::execute::MAX_COMPARED_KEYS;
 pub use tables::keys::txn::response::{ResponseOp, TxnResponse};
 pub use tables::keys::values::Values;
 pub use tables::leases::{Lease, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, MAX_TTL_S};
+pub use tables::quotas::command::{MAX_QUOTAS, QuotaCommand, QuotaLimits, QuotaRejection};
+pub use tables::quotas::{PrefixQuota, Quotas};
 pub use tables::sessions::{SESSION_WINDOW, SessionCommand};
 pub use tables::users::caller::{Caller, CallerCommand, Proof};
 pub use tables::users::command::{Permission, UserCommand};

@@ -3,7 +3,8 @@
 use crate::tables::keys::command::KeyResponse;
 use crate::{
     ClusterCommand, Command, DeleteRangeRequest, DeleteRangeResponse, KeyCommand, LeaseCommand,
-    LeaseResponse, PutRequest, PutResponse, Response, TxnRequest, TxnResponse, UserCommand,
+    LeaseResponse, PutRequest, PutResponse, QuotaCommand, Response, TxnRequest, TxnResponse,
+    UserCommand,
 };
 
 /// A request that is executed as a [`Command`], with the type of its response.
@@ -16,7 +17,7 @@ pub trait Operation: Into<Command> {
 }
 
 macro_rules! operation {
-    ($request:ident => $output:ident, $constructor:expr, $pattern:pat => $value:ident) => {
+    ($request:ident => $output:ty, $constructor:expr, $pattern:pat => $value:expr) => {
         impl From<$request> for Command {
             fn from(request: $request) -> Command {
                 $constructor(request)
@@ -45,33 +46,6 @@ operation!(
 operation!(TxnRequest => TxnResponse, Command::txn, Response::Keys(KeyResponse::Txn(it)) => it);
 operation!(KeyCommand => KeyResponse, Command::Keys, Response::Keys(it) => it);
 operation!(LeaseCommand => LeaseResponse, Command::Leases, Response::Leases(it) => it);
-
-impl From<ClusterCommand> for Command {
-    fn from(request: ClusterCommand) -> Command {
-        Command::Cluster(request)
-    }
-}
-
-/// The response to a cluster command carries no data.
-impl Operation for ClusterCommand {
-    type Output = ();
-
-    fn output(response: Response) -> Option<()> {
-        matches!(response, Response::Cluster).then_some(())
-    }
-}
-
-impl From<UserCommand> for Command {
-    fn from(request: UserCommand) -> Command {
-        Command::Users(request)
-    }
-}
-
-/// The response to a user command carries no data.
-impl Operation for UserCommand {
-    type Output = ();
-
-    fn output(response: Response) -> Option<()> {
-        matches!(response, Response::Users).then_some(())
-    }
-}
+operation!(ClusterCommand => (), Command::Cluster, Response::Cluster => ());
+operation!(QuotaCommand => (), Command::Quotas, Response::Cluster => ());
+operation!(UserCommand => (), Command::Users, Response::Users => ());

@@ -5,7 +5,7 @@
 
 use thiserror::Error;
 
-use crate::{UserRejection, ValueError};
+use crate::{QuotaRejection, UserRejection, ValueError};
 
 /// The reason why a request was rejected. A rejected request changes no data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -74,6 +74,9 @@ pub enum Rejection {
     /// exceeded.
     #[error("not enough space")]
     NoSpace,
+    /// The write exceeds the quota of a prefix, or a quota cannot be set.
+    #[error("{0}")]
+    Quota(QuotaRejection),
     /// The write is rejected because a corruption alarm is active.
     #[error("the data is corrupt")]
     Corrupt,

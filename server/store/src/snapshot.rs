@@ -18,8 +18,8 @@ use crate::tables::znodes::Tree;
 use crate::watch::Changes;
 use crate::{
     Access, Alarm, ApiVersion, Budget, Caller, Command, Cursor, Event, EventKind, HashKv, Lease,
-    Limits, LostValue, RangeRequest, RangeResponse, Rejection, Revision, Selection, StateHash,
-    StoredValue, TxnRequest, TxnResponse, Users, Value, Values, check,
+    Limits, LostValue, Quotas, RangeRequest, RangeResponse, Rejection, Revision, Selection,
+    StateHash, StoredValue, TxnRequest, TxnResponse, Users, Value, Values, check,
 };
 
 /// An immutable view of the store's state at one applied index.
@@ -179,6 +179,8 @@ impl Snapshot {
     pub fn without_values(&self, lost: &[LostValue]) -> Snapshot {
         let mut state = State::clone(&self.state);
         state.tables.keys.drop_values(lost);
+        let usage = state.tables.quotas.recount(state.keys());
+        state.tables.quotas.set_usage(usage);
         Snapshot::new(state, self.time_us)
     }
 
@@ -294,6 +296,11 @@ impl Snapshot {
     /// The tree of znodes.
     pub fn tree(&self) -> &Tree {
         &self.state.tables.tree
+    }
+
+    /// The quotas of prefixes, and the write rates of users.
+    pub fn quotas(&self) -> &Quotas {
+        &self.state.tables.quotas
     }
 
     /// The users and roles.

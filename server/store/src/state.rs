@@ -77,5 +77,6 @@ impl State {
     /// Panics with a message if an invariant is violated.
     pub(crate) fn check_invariants(&self) {
         self.tables.all().into_iter().for_each(|(_, table)| table.check_invariants());
+        self.tables.quotas.check_usage(self.keys());
     }
 }

@@ -10,7 +10,7 @@ use crate::tables::leases::MAX_LEASES_IN_ENTRY;
 use crate::tables::znodes::{Outcome, Tree};
 use crate::watch::Changes;
 use crate::{
-    Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Limits, OperationCounts,
+    Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Limits, OperationCounts, Quotas,
     Rejection, Revision, StateHash, Users, ValueError, ValueView, Values, check,
 };
 
@@ -353,6 +353,11 @@ impl Store {
     /// The target version of a downgrade in progress.
     pub fn downgrade(&self) -> Option<ApiVersion> {
         self.state.cluster().downgrade()
+    }
+
+    /// The quotas of prefixes, and the write rates of users.
+    pub fn quotas(&self) -> &Quotas {
+        &self.state.tables.quotas
     }
 
     /// The users and roles.

@@ -137,6 +137,12 @@ impl Applying {
         }
     }
 
+    /// Forgets the changes and operations of a command that was undone.
+    pub(crate) fn on_undone(&mut self) {
+        self.changes = 0;
+        self.operations = crate::OperationCounts::default();
+    }
+
     /// Adds `garbage` to the memory that the command released.
     pub(crate) fn discard(&mut self, garbage: Option<Garbage>) {
         if let Some(more) = garbage {

@@ -19,11 +19,11 @@ use tenure_kv::{Import, Kv};
 use tenure_store::checkpoint::{CheckpointError, Imported};
 use tenure_store::znodes::Tree;
 use tenure_store::{
-    Alarm, AlarmKind, Event, EventKind, Permission, Revision, StoredValue, Value, ValueFile,
-    ValueRef,
+    Alarm, AlarmKind, Event, EventKind, Permission, QuotaCommand, Revision, StoredValue, Value,
+    ValueFile, ValueRef,
 };
 
-use crate::backup::save::{Lease, Role, User, ZNODES_BUCKET};
+use crate::backup::save::{Lease, QUOTAS_BUCKET, Role, User, ZNODES_BUCKET};
 
 /// Maximum revision after `--bump-revision`: half of the largest revision that a checkpoint may
 /// have.
@@ -131,6 +131,10 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), R
     read(&file, ZNODES_BUCKET, |_, record| records.push(record))?;
     let tree = Tree::restored(records, !options.keep_revisions)
         .ok_or(RestoreError::Record { bucket: ZNODES_BUCKET })?;
+    let mut quotas = Vec::new();
+    read(&file, QUOTAS_BUCKET, |_, record| quotas.push(QuotaCommand::from_bytes(&record)))?;
+    let quotas = quotas.into_iter().collect::<Option<_>>();
+    let quotas = quotas.ok_or(RestoreError::Record { bucket: QUOTAS_BUCKET })?;
     let mut term = Some(0);
     read(&file, "meta", |key, value| {
         if key == "term" {
@@ -140,7 +144,10 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), R
     })?;
     let term = term.ok_or(RestoreError::Record { bucket: "meta" })?;
     let jump_revision = !options.keep_revisions;
-    Ok((load(file, options, Imported { tree, jump_revision, ..Imported::default() })?, term))
+    Ok((
+        load(file, options, Imported { tree, quotas, jump_revision, ..Imported::default() })?,
+        term,
+    ))
 }
 
 /// Reads the state, including the alarms, from the database of an etcd member. `applied_index` is

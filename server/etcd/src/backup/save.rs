@@ -37,6 +37,8 @@ const QUEUED_CHUNKS: usize = 16;
 
 /// The name of the bucket that holds the records of the znode tree, keyed by consecutive numbers.
 pub(crate) const ZNODES_BUCKET: &str = "tenureZnodes";
+/// The name of the bucket that holds the quotas and write rates, keyed by consecutive numbers.
+pub(crate) const QUOTAS_BUCKET: &str = "tenureQuotas";
 
 /// The response stream of the Snapshot call: the file in chunks.
 pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
@@ -134,7 +136,7 @@ fn read_offline() -> ReadValue {
     })
 }
 
-/// Writes the bbolt database file of an etcd member, without znodes and without a checksum. The
+/// Writes the bbolt database file of an etcd member, without znodes, quotas and a checksum. The
 /// callback `own` receives the name and the key-value pairs of each bucket except `key`, and may
 /// modify the pairs.
 ///
@@ -152,7 +154,7 @@ pub fn write_database(
         failure: OnceLock::new(),
     });
     let mut buckets = buckets(state, 0, values.clone());
-    buckets.retain(|bucket| bucket.name != ZNODES_BUCKET);
+    buckets.retain(|bucket| ![ZNODES_BUCKET, QUOTAS_BUCKET].contains(&bucket.name));
     for bucket in buckets.iter_mut().filter(|bucket| bucket.name != "key") {
         let mut pairs = (bucket.pairs)().collect();
         own(bucket.name, &mut pairs);
@@ -325,6 +327,9 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
     // etcd ignores a bucket that it does not know.
     let znodes =
         state.tree().is_used().then(|| Bucket { name: ZNODES_BUCKET, pairs: Box::new(znodes) });
+    let quotas = state.quotas().to_commands().into_iter().map(|command| command.to_bytes());
+    let quotas: Vec<_> = (0..).map(big_endian).zip(quotas).collect();
+    let quotas = (!quotas.is_empty()).then(|| Bucket { name: QUOTAS_BUCKET, pairs: few(quotas) });
     let state = state.clone();
     let changes = move || -> Pairs {
         let values = values.clone();
@@ -345,7 +350,7 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
         Bucket { name: "members", pairs: few(Vec::new()) },
         Bucket { name: "members_removed", pairs: few(Vec::new()) },
     ];
-    buckets.into_iter().chain(znodes).collect()
+    buckets.into_iter().chain(quotas).chain(znodes).collect()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use tenure_api::session::{REVISION, SessionError};
 use tenure_kv::UnreadableValue;
 use tenure_replica::{ChangeRefusal, Failure};
 use tenure_service::{AuthError, Error};
-use tenure_store::{Rejection, UserRejection};
+use tenure_store::{QuotaRejection, Rejection, UserRejection};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -94,6 +94,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
             return Status::unavailable(format!("tenure: {}", UnreadableValue(error)));
         }
         Rejection::NoSpace => ApiError::NoSpace,
+        Rejection::Quota(why) => return Status::new(quota_code(why), format!("tenure: {why}")),
         Rejection::Corrupt => ApiError::Corrupt,
         Rejection::TooManyResponses => return SessionError::TooManyResponses.into(),
         Rejection::ResponseNotKept { revision } => {
@@ -103,6 +104,15 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         }
     };
     error.into()
+}
+
+fn quota_code(why: QuotaRejection) -> Code {
+    match why {
+        QuotaRejection::KeysExceeded | QuotaRejection::BytesExceeded => Code::ResourceExhausted,
+        QuotaRejection::Overlap | QuotaRejection::TooMany => Code::FailedPrecondition,
+        QuotaRejection::NotFound => Code::NotFound,
+        QuotaRejection::InvalidName | QuotaRejection::ZeroRate => Code::InvalidArgument,
+    }
 }
 
 /// Converts an error of authentication, authorization or user management to etcd's error.

@@ -146,6 +146,7 @@ fn request(command: Command) -> Option<Request> {
         | Command::Cluster(_)
         | Command::Sessions(_)
         | Command::AsUser(_)
+        | Command::Quotas(_)
         | Command::Znodes(_) => return None,
     }
     Some(out)

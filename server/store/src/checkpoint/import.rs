@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::error::CheckpointError;
+use super::error::{CheckpointError, require};
 use super::part::Header;
 use super::restoring::Restoring;
 use crate::tables::KEYS;
 use crate::tables::keys::checkpoint::items::put_record;
 use crate::tables::znodes::Tree;
 use crate::wire::Reader;
-use crate::{Alarm, ClusterCommand, Event, Lease, Permission, Revision, Store, Users};
+use crate::{
+    Alarm, ClusterCommand, Event, Lease, Permission, QuotaCommand, Revision, Store, Users,
+};
 
 /// The content of a backup other than its key-value pairs: leases, users, roles, alarms and znodes.
 ///
@@ -33,6 +35,8 @@ pub struct Imported {
     pub alarms: Vec<Alarm>,
     /// The tree of znodes.
     pub tree: Tree,
+    /// The commands that set the quotas of prefixes, and the write rates of users.
+    pub quotas: Vec<QuotaCommand>,
     /// The index of the last log entry that the state includes; 0 is treated as 1.
     pub applied_index: u64,
     /// Whether the store makes its revision and zxid [jump](Store::jump_revision), so that clients
@@ -70,6 +74,10 @@ pub fn import(
     restoring.end_part()?;
     let mut state = restoring.into_state();
     state.tables.cluster.awaits_revision_jump = rest.jump_revision;
+    for command in &rest.quotas {
+        let result = state.tables.quotas.apply(command, &state.tables.keys);
+        require(result.is_ok(), "a quota is invalid")?;
+    }
     let Imported { leases, roles, users, is_auth_enabled, auth_revision, alarms, tree, .. } = rest;
     state.tables.tree = tree;
     for alarm in alarms {

@@ -213,6 +213,7 @@ impl Authorizer<'_> {
             | Command::Users(_)
             | Command::Znodes(_)
             | Command::Cluster(_)
+            | Command::Quotas(_)
             | Command::AsUser(_) => Err(UserRejection::PermissionDenied),
         }
     }

@@ -65,6 +65,7 @@ impl Command {
                 | LeaseCommand::Expire { .. },
             )
             | Command::Cluster(_)
+            | Command::Quotas(_)
             | Command::Users(_) => false,
             Command::Znodes(command) => command.needs_space(),
             Command::Sessions(SessionCommand { command, .. })
@@ -79,6 +80,7 @@ impl Command {
             | Command::Leases(LeaseCommand::Grant { .. } | LeaseCommand::Revoke { .. }) => true,
             Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
             | Command::Cluster(_)
+            | Command::Quotas(_)
             | Command::Users(_)
             | Command::Znodes(_) => false,
             Command::Sessions(SessionCommand { command, .. })

@@ -20,6 +20,7 @@ pub(crate) mod alarms;
 pub(crate) mod cluster;
 pub(crate) mod keys;
 pub(crate) mod leases;
+pub(crate) mod quotas;
 pub(crate) mod sessions;
 pub(crate) mod users;
 pub mod znodes;
@@ -33,6 +34,8 @@ use self::keys::needs::{Needs, Use};
 use self::keys::request::{DeleteRangeRequest, PutRequest, TxnRequest};
 use self::keys::state::Keys;
 use self::leases::{LeaseCommand, LeaseResponse, Leases, owner_of};
+use self::quotas::Quotas;
+use self::quotas::command::QuotaCommand;
 use self::sessions::{SessionCommand, Sessions};
 use self::users::Users;
 use self::users::caller::{Caller, CallerCommand};
@@ -54,6 +57,7 @@ const USERS: u8 = 5;
 /// place of the byte that otherwise says which table a command is for, so no table has this number.
 const CALLER: u8 = 6;
 const ZNODES: u8 = 7;
+const QUOTAS: u8 = 8;
 
 /// All tables of the state.
 #[derive(Debug, Clone, Default)]
@@ -64,12 +68,13 @@ pub(crate) struct Tables {
     pub(crate) sessions: Sessions,
     pub(crate) users: Users,
     pub(crate) tree: Tree,
+    pub(crate) quotas: Quotas,
 }
 
 impl Tables {
     /// Every table with the number that identifies it in commands and checkpoints, in the order of
     /// the numbers.
-    pub(crate) fn all(&self) -> [(u8, &dyn Table); 6] {
+    pub(crate) fn all(&self) -> [(u8, &dyn Table); 7] {
         [
             (CLUSTER, &self.cluster),
             (KEYS, &self.keys),
@@ -77,10 +82,11 @@ impl Tables {
             (SESSIONS, &self.sessions),
             (USERS, &self.users),
             (ZNODES, &self.tree),
+            (QUOTAS, &self.quotas),
         ]
     }
 
-    pub(crate) fn all_mut(&mut self) -> [(u8, &mut dyn Table); 6] {
+    pub(crate) fn all_mut(&mut self) -> [(u8, &mut dyn Table); 7] {
         [
             (CLUSTER, &mut self.cluster),
             (KEYS, &mut self.keys),
@@ -88,6 +94,7 @@ impl Tables {
             (SESSIONS, &mut self.sessions),
             (USERS, &mut self.users),
             (ZNODES, &mut self.tree),
+            (QUOTAS, &mut self.quotas),
         ]
     }
 
@@ -103,13 +110,14 @@ impl Tables {
     pub(crate) fn size_bytes(&self) -> u64 {
         // This avoids the dynamic dispatch of `all`, because it is called several times for each
         // entry.
-        let Tables { cluster, keys, leases, sessions, users, tree } = self;
+        let Tables { cluster, keys, leases, sessions, users, tree, quotas } = self;
         cluster.size_bytes()
             + keys.size_bytes()
             + leases.size_bytes()
             + sessions.size_bytes()
             + users.size_bytes()
             + tree.size_bytes()
+            + quotas.size_bytes()
     }
 
     /// The approximate size of all tables without the values that may be in files, in bytes.
@@ -174,8 +182,10 @@ impl Tables {
                 self.cluster.apply(command);
                 Ok(Response::Cluster)
             }
-            Command::Keys(command) => {
-                self.keys.apply(command, &self.leases, applying).map(Response::Keys)
+            Command::Keys(command) => self.apply_to_keys(command, applying).map(Response::Keys),
+            Command::Quotas(command) => {
+                self.quotas.apply(command, &self.keys).map_err(Rejection::Quota)?;
+                Ok(Response::Cluster)
             }
             Command::Leases(command) => {
                 self.apply_to_leases(caller, command, applying).map(Response::Leases)
@@ -198,6 +208,39 @@ impl Tables {
                 Ok(Response::Znodes)
             }
             Command::AsUser(_) => unreachable!("a command has one caller, who was checked"),
+        }
+    }
+
+    /// Applies a command on keys, unless its net effect exceeds the quota of a prefix.
+    fn apply_to_keys(
+        &mut self,
+        command: &KeyCommand,
+        applying: &mut Applying,
+    ) -> Result<KeyResponse, Rejection> {
+        if !self.quotas.has_prefixes() {
+            return self.keys.apply(command, &self.leases, applying);
+        }
+        // Being able to undo a command costs a copy of the paths that it changes.
+        let before = self.quotas.may_reject(command).then(|| self.keys.clone());
+        let revision = self.keys.revision();
+        let response = self.keys.apply(command, &self.leases, applying)?;
+        let usage = self.quotas.usage_after(&self.keys, revision);
+        if let Err(why) = self.quotas.admit(&usage) {
+            self.keys = before.expect("only puts raise the usage, by at most their size");
+            applying.on_undone();
+            return Err(Rejection::Quota(why));
+        }
+        self.quotas.set_usage(usage);
+        Ok(response)
+    }
+
+    /// Deletes the keys and the kept responses of a lease that was removed.
+    fn on_lease_ended(&mut self, id: i64, applying: &mut Applying) {
+        let revision = self.keys.revision();
+        self.sessions.end(id);
+        self.keys.end_lease(id, applying);
+        if self.quotas.has_prefixes() {
+            self.quotas.set_usage(self.quotas.usage_after(&self.keys, revision));
         }
     }
 
@@ -236,7 +279,9 @@ impl Tables {
         }
         // The write may have revoked its own session. A rejection for lack of space is not kept, so
         // that the write can be retried when there is space.
-        if self.leases.contains(*session) && !matches!(result, Err(Rejection::NoSpace)) {
+        if self.leases.contains(*session)
+            && !matches!(result, Err(Rejection::NoSpace | Rejection::Quota(_)))
+        {
             self.sessions.keep(*session, *serial, self.keys.revision(), &result);
         }
         if wanted == Responses::All { Ok(result?.settled()?) } else { result }
@@ -260,8 +305,7 @@ impl Tables {
                 if !self.leases.remove(*id) {
                     return Err(Rejection::LeaseNotFound);
                 }
-                self.sessions.end(*id);
-                self.keys.end_lease(*id, applying);
+                self.on_lease_ended(*id, applying);
                 Ok(LeaseResponse::Done)
             }
             LeaseCommand::Renew { ids } => {
@@ -272,8 +316,7 @@ impl Tables {
                     // The lease may have been renewed since the leader considered it expired.
                     if self.leases.is_over(id, applying.time_us) {
                         self.leases.remove(id);
-                        self.sessions.end(id);
-                        self.keys.end_lease(id, applying);
+                        self.on_lease_ended(id, applying);
                     }
                 }
                 Ok(LeaseResponse::Done)
@@ -317,6 +360,7 @@ impl Tables {
             Command::Leases(LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. })
             | Command::Cluster(_)
             | Command::Users(_) => false,
+            Command::Quotas(command) => matches!(command, QuotaCommand::SetQuota(..)),
             Command::Znodes(command) => self.tree.is_heavy(command, keys),
             Command::Sessions(SessionCommand { command, .. }) => self.is_heavy(command, keys, true),
             Command::AsUser(CallerCommand { command, .. }) => {
@@ -345,12 +389,14 @@ pub enum Command {
     AsUser(CallerCommand),
     /// A command on znodes and ZooKeeper sessions.
     Znodes(TreeCommand),
+    /// A command on the quotas of prefixes, or the write rates of users.
+    Quotas(QuotaCommand),
 }
 
 /// The response to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
-    /// The response to a cluster command, which carries no data.
+    /// The response to a command on the cluster or on quotas, which carries no data.
     Cluster,
     /// The response to a command on keys.
     Keys(KeyResponse),
@@ -398,6 +444,7 @@ pub fn check(command: &Command, limits: &Limits) -> Result<(), Rejection> {
         Command::Cluster(_) | Command::Znodes(_) => Ok(()),
         Command::Keys(command) => command.check(*limits),
         Command::Leases(command) => command.check(),
+        Command::Quotas(command) => command.check().map_err(Rejection::Quota),
         Command::Sessions(command) => {
             command.check()?;
             check(&command.command, limits)
@@ -423,7 +470,8 @@ const FORMAT_VERSION: u8 = 2;
 /// ```text
 /// command = version:u8 table:u8 kind:u8 body
 ///           version: 2
-///           table: 1 cluster, 2 keys, 3 leases, 4 sessions, 5 users, 7 znodes; or 6 and a caller
+///           table: 1 cluster, 2 keys, 3 leases, 4 sessions, 5 users, 7 znodes, 8 quotas;
+///                  or 6 and a caller
 /// ```
 ///
 /// Each table defines its own kinds and bodies (`cluster.rs`, `keys/codec.rs`, `leases.rs`).
@@ -460,6 +508,10 @@ impl Command {
             }
             Command::Users(command) => {
                 out.push(USERS);
+                command.encode(out);
+            }
+            Command::Quotas(command) => {
+                out.push(QUOTAS);
                 command.encode(out);
             }
             Command::Znodes(command) => {
@@ -519,6 +571,7 @@ impl Command {
             KEYS => Command::Keys(KeyCommand::decode(reader)?),
             LEASES => Command::Leases(LeaseCommand::decode(reader)?),
             USERS => Command::Users(UserCommand::decode(reader)?),
+            QUOTAS => Command::Quotas(QuotaCommand::decode(reader)?),
             ZNODES => Command::Znodes(TreeCommand::decode(reader)?),
             other => return Err(DecodeError::UnknownTag("table", other)),
         })

@@ -121,7 +121,7 @@ impl Model {
     ) -> Result<(), Misplaced> {
         match command {
             Command::Keys(KeyCommand::Compact { revision, .. }) => self.compact(*revision),
-            Command::Cluster(_) | Command::Znodes(_) => self.skip(),
+            Command::Cluster(_) | Command::Quotas(_) | Command::Znodes(_) => self.skip(),
             // A session's write that was refused for lack of space.
             Command::Sessions(once)
                 if *once.command == Command::Cluster(ClusterCommand::NoSpace) =>

@@ -42,6 +42,7 @@ impl UserModel {
             Content::Command(command) => match &**command {
                 // Members propose these commands themselves, so no caller is needed.
                 Command::Cluster(_)
+                | Command::Quotas(_)
                 | Command::Znodes(_)
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. }) => true,
                 command => self.allows_command(caller, command),

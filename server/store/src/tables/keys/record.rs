@@ -100,6 +100,11 @@ impl Change<'_> {
 }
 
 impl Previous {
+    /// The length of the previous key and value together; 0 for a tombstone.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        self.data_bytes.into()
+    }
+
     /// The number of bytes that the key's previous version added to `Totals::superseded_bytes` when
     /// it was superseded; 0 for a tombstone, which is counted there from its creation.
     pub(crate) fn superseded_bytes(&self) -> u64 {

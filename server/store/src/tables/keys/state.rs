@@ -216,6 +216,11 @@ impl Keys {
         self.live.range(interval)
     }
 
+    /// Returns the current MVCC records of the keys that begin with `prefix`, in key order.
+    pub(crate) fn with_prefix<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Record> {
+        self.iter_latest(&Interval::From(prefix)).take_while(|it| it.key().starts_with(prefix))
+    }
+
     /// Like [`Self::iter_latest`], but returns a cursor that does not borrow the table.
     pub(crate) fn walk_latest(&self, interval: &Interval<'_>) -> tree::Walk {
         self.live.walk(interval)

@@ -68,6 +68,7 @@ impl SessionCommand {
             | Command::Sessions(_)
             | Command::Users(_)
             | Command::AsUser(_)
+            | Command::Quotas(_)
             | Command::Znodes(_) => false,
         };
         if self.serial > 0 && is_write { Ok(()) } else { Err(Rejection::InvalidSerial) }

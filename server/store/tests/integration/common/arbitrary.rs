@@ -243,6 +243,7 @@ pub(crate) fn spoiled_command() -> impl Strategy<Value = Command> {
         | Command::Cluster(_)
         | Command::Leases(_)
         | Command::Users(_)
+        | Command::Quotas(_)
         | Command::Znodes(_)
         | Command::AsUser(_) => command,
     })

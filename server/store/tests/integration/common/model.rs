@@ -104,7 +104,11 @@ impl Model {
             }
             Command::Cluster(_) => Response::Cluster,
             Command::Leases(command) => next.apply_to_leases(command).map(Response::Leases)?,
-            Command::Sessions(_) | Command::Users(_) | Command::AsUser(_) | Command::Znodes(_) => {
+            Command::Sessions(_)
+            | Command::Users(_)
+            | Command::AsUser(_)
+            | Command::Quotas(_)
+            | Command::Znodes(_) => {
                 unreachable!("handled elsewhere")
             }
         };

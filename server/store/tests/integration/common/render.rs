@@ -29,6 +29,7 @@ pub(crate) fn rejection(rejection: Rejection) -> String {
         | Rejection::ResponseNotKept { .. }
         | Rejection::TooManyResponses
         | Rejection::NoSpace
+        | Rejection::Quota(_)
         | Rejection::Corrupt
         | Rejection::User(_) => return format!("error: {rejection}"),
     };
