@@ -135,7 +135,12 @@ pub enum ImportStep {
 
 impl Op {
     pub(super) fn needs_space(&self) -> bool {
-        matches!(self, Op::Create { .. } | Op::SetData { .. } | Op::SetAcl { .. })
+        match self {
+            Op::Create { .. } | Op::SetAcl { .. } => true,
+            // Znodes have no history, so emptying one only frees space.
+            Op::SetData { data, .. } => data.as_ref().is_some_and(|data| !data.is_empty()),
+            Op::Delete { .. } | Op::Check { .. } | Op::Fail(_) => false,
+        }
     }
 }
 
