@@ -12,7 +12,7 @@ pub(crate) fn entry(command: &TreeCommand) -> String {
             batch.writes.iter().flat_map(Write::ops).next().map_or_else(|| "renew".to_owned(), op)
         }
         TreeCommand::Renew(_) => "renew".to_owned(),
-        TreeCommand::Expire { .. } => "expire".to_owned(),
+        TreeCommand::Expire { .. } | TreeCommand::EndSession(_) => "expire".to_owned(),
         TreeCommand::Configure { .. } => "config".to_owned(),
     }
 }

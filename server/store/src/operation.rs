@@ -1,6 +1,7 @@
 //! The mapping from each request type to its response type.
 
 use crate::tables::keys::command::KeyResponse;
+use crate::tables::znodes::TreeCommand;
 use crate::{
     ClusterCommand, Command, DeleteRangeRequest, DeleteRangeResponse, KeyCommand, LeaseCommand,
     LeaseResponse, PutRequest, PutResponse, QuotaCommand, Response, TxnRequest, TxnResponse,
@@ -49,3 +50,4 @@ operation!(LeaseCommand => LeaseResponse, Command::Leases, Response::Leases(it) 
 operation!(ClusterCommand => (), Command::Cluster, Response::Cluster => ());
 operation!(QuotaCommand => (), Command::Quotas, Response::Cluster => ());
 operation!(UserCommand => (), Command::Users, Response::Users => ());
+operation!(TreeCommand => (), Command::Znodes, Response::Znodes => ());

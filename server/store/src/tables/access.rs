@@ -10,6 +10,7 @@ use super::leases::owner_of;
 use super::users::caller::Caller;
 use super::users::permissions::{Permissions, Spans};
 use super::users::rejection::UserRejection;
+use super::znodes::TreeCommand;
 use crate::{
     ClusterCommand, Command, DeleteRangeRequest, KeyCommand, KeyResponse, KeyValue, LeaseCommand,
     PutRequest, Rejection, RequestOp, ResponseOp, SessionCommand, TxnRequest, TxnResponse,
@@ -88,10 +89,10 @@ impl Tables {
             command,
             Command::Cluster(ClusterCommand::SetQuota(_) | ClusterCommand::SetMemoryBudget { .. })
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
-                // Znodes have ACLs of their own.
-                | Command::Znodes(_)
         );
-        if is_of_members || self.is_unchecked_in_etcd(caller, command) {
+        let has_acls =
+            matches!(command, Command::Znodes(it) if !matches!(it, TreeCommand::EndSession(_)));
+        if is_of_members || has_acls || self.is_unchecked_in_etcd(caller, command) {
             return Ok(());
         }
         let is_on_keys = |command: &Command| match command {

@@ -141,7 +141,7 @@ impl Connections {
                     self.check_not_early(session)
                 })
             }
-            TreeCommand::Configure { .. } => Ok(()),
+            TreeCommand::Configure { .. } | TreeCommand::EndSession(_) => Ok(()),
         }
     }
 

@@ -7,6 +7,7 @@
 //!         | 4 mzxid data time_ms
 //!         | 5 count session…                                         renew
 //!         | 6, like 2                                                a batch that enforces quotas
+//!         | 7 session                                                end a session
 //! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record…
 //!         | 21 timeout_ms | 22 count (session timeout_ms)…
 //! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version
@@ -64,6 +65,10 @@ impl TreeCommand {
                 out.push(5);
                 put_list(sessions, out, |session, out| put_signed(*session, out));
             }
+            TreeCommand::EndSession(session) => {
+                out.push(7);
+                put_signed(*session, out);
+            }
             TreeCommand::Expire { due_us } => {
                 out.push(3);
                 put_varint(*due_us, out);
@@ -117,6 +122,7 @@ impl TreeCommand {
                 time_ms: reader.signed()?,
             },
             5 => TreeCommand::Renew(take_list(reader, take_session)?),
+            7 => TreeCommand::EndSession(reader.signed()?),
             other => return Err(DecodeError::UnknownTag("znode command", other)),
         })
     }

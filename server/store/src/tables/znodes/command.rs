@@ -25,6 +25,8 @@ pub enum TreeCommand {
         /// The cluster time at which the leader's timer has fired, less its grace period.
         due_us: u64,
     },
+    /// Ends a session at an operator's request, as if it had expired. This needs the role `root`.
+    EndSession(i64),
     /// Sets the data of `/zookeeper/config`, unless the znode has changed since the proposing
     /// member read it.
     Configure {

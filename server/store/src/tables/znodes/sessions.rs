@@ -73,6 +73,13 @@ impl Tree {
                 execution.tree.refresh_quotas();
                 (None, Ok(()))
             }
+            TreeCommand::EndSession(id) => {
+                if execution.tree.session(*id).is_some() {
+                    execution.terminate(*id);
+                    execution.tree.refresh_quotas();
+                }
+                (None, Ok(()))
+            }
             TreeCommand::Configure { mzxid, data, time_ms } => {
                 execution.time_ms = *time_ms;
                 execution.configure(*mzxid, data);
@@ -107,7 +114,7 @@ impl Tree {
         let most = keys.saturating_mul(OPS_PER_KEY);
         let batch = match command {
             TreeCommand::Batch(batch) => batch,
-            TreeCommand::Expire { .. } => {
+            TreeCommand::Expire { .. } | TreeCommand::EndSession(_) => {
                 return self.importer != 0 || self.ephemerals.len() + self.due.len() > most;
             }
             TreeCommand::Renew(sessions) => return sessions.len() > most,
@@ -217,9 +224,7 @@ impl Execution<'_> {
                 self.tree.put_session(restarted);
                 continue;
             }
-            self.tree.zxid += 1;
-            self.end_session(id);
-            self.effects.push(Effect::Ended(id));
+            self.terminate(id);
         }
         for _ in 0..MAX_EXPIRED {
             // Nothing is due during an import, since the children may not have been imported yet.
@@ -229,6 +234,13 @@ impl Execution<'_> {
             self.tree.zxid += 1;
             self.delete(&node);
         }
+    }
+
+    /// Ends a session without a request of its client.
+    fn terminate(&mut self, id: i64) {
+        self.tree.zxid += 1;
+        self.end_session(id);
+        self.effects.push(Effect::Ended(id));
     }
 
     /// Deletes a session and all its ephemeral znodes, in one transaction.
