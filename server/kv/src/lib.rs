@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 mod command;
+mod endings;
 mod import;
 pub mod lock;
 mod machine;
@@ -15,6 +16,7 @@ mod view;
 pub mod zookeeper;
 
 pub use command::Proposal;
+pub use endings::{Ending, Owner};
 pub use import::Import;
 pub use machine::{Compacted, Kv, Written};
 pub use renewals::{KeptAlive, RenewalBatch, Renewals};

@@ -22,6 +22,7 @@ use tenure_store::{
 };
 
 use crate::command::Proposal;
+use crate::endings::{self, LeasesAtStake};
 use crate::values::{self, Salvage, Salvaged, Storage, UnreadableValue, ValueOptions, ValueStatus};
 
 /// Default for the maximum number of keys that a command may touch on the event loop. A larger
@@ -53,6 +54,8 @@ pub struct Written {
     pub result: Result<Response, Rejection>,
     /// The store's revision after the command.
     pub revision: i64,
+    /// The cluster time of the command's entry, in microseconds.
+    pub time_us: u64,
 }
 
 /// A [notification](Context::notify) that the store's MVCC history was compacted.
@@ -166,8 +169,8 @@ impl Kv {
     }
 
     /// Applies a command by calling `execute`. Then counts the command's key operations, frees the
-    /// data that it removed in the background, and sends notifications of znode changes and
-    /// compactions.
+    /// data that it removed in the background, and sends notifications of znode changes, endings
+    /// and compactions.
     fn apply_with<E>(
         &mut self,
         context: &mut Context<'_>,
@@ -182,13 +185,19 @@ impl Kv {
             }
             _ => None,
         };
+        let leases = LeasesAtStake::find(&self.store, command);
         let written = execute(self, context.index.0, context.is_awaited)?;
         self.operations += self.store.take_operations();
         if let Some(garbage) = self.store.take_garbage() {
             context.drop_in_background(garbage);
         }
+        let mut endings = leases.map(|it| it.into_endings(&self.store)).unwrap_or_default();
         if let Some(outcome) = self.store.take_outcome() {
+            endings = endings::of_znodes(command, &outcome);
             context.notify(outcome);
+        }
+        if !endings.is_empty() && !context.is_replay {
+            context.notify(endings);
         }
         if let Some((before, revision)) = compaction
             && written.result.is_ok()
@@ -209,18 +218,22 @@ impl Kv {
             None => self.store.try_apply(index, command, is_awaited)?,
             Some(salvage) => salvage.apply(&mut self.store, index, command),
         };
-        Ok(Written { result, revision })
+        Ok(Written { result, revision, time_us: self.store.time_us() })
     }
 
     fn execute(&mut self, index: u64, command: &Command, is_awaited: bool) -> Written {
         if is_awaited {
             let Applied { result, revision, .. } = self.store.apply_lazily(index, command);
-            return Written { result, revision };
+            return Written { result, revision, time_us: self.store.time_us() };
         }
         // Only the member that received the request builds the response, which may be many times as
         // large as the state. Nobody reads the placeholder that is returned here.
         let applied = self.store.apply_without_response(index, command);
-        Written { result: applied.result.map(|()| Response::Cluster), revision: applied.revision }
+        Written {
+            result: applied.result.map(|()| Response::Cluster),
+            revision: applied.revision,
+            time_us: self.store.time_us(),
+        }
     }
 
     fn write(&self, writer: Writer, since: i64, out: &mut dyn Write) -> io::Result<()> {

@@ -54,6 +54,8 @@ pub struct KeptAlive {
     pub ttl_s: i64,
     /// The store's revision when the renewal was applied.
     pub revision: i64,
+    /// The cluster time of the renewal, in microseconds.
+    pub time_us: u64,
 }
 
 impl<W> Default for Renewals<W> {
@@ -114,14 +116,18 @@ impl<W> Renewals<W> {
     ) -> Vec<(W, Result<KeptAlive, Failure>)> {
         self.in_flight.remove(&batch.began);
         let renewed = outcome.map(|written| match written.result {
-            Ok(Response::Leases(LeaseResponse::Renewed(ttls))) => (ttls, written.revision),
+            Ok(Response::Leases(LeaseResponse::Renewed(ttls))) => {
+                (ttls, written.revision, written.time_us)
+            }
             other => panic!("a renewal is executed as one: {other:?}"),
         });
         let result = |(waiter, lease)| {
             let position = batch.ids.binary_search(&lease).expect("the batch has its leases");
-            let kept = renewed
-                .as_ref()
-                .map(|(ttls, revision)| KeptAlive { ttl_s: ttls[position], revision: *revision });
+            let kept = renewed.as_ref().map(|(ttls, revision, time_us)| KeptAlive {
+                ttl_s: ttls[position],
+                revision: *revision,
+                time_us: *time_us,
+            });
             (waiter, kept.map_err(|failure| *failure))
         };
         batch.waiters.into_iter().map(result).collect()
@@ -147,10 +153,11 @@ mod tests {
         assert_eq!(batch.proposal(), renew(&[5, 7]));
         renewals.push('d', 5);
         let written = Written {
+            time_us: 9,
             result: Ok(Response::Leases(LeaseResponse::Renewed(vec![50, 70]))),
             revision: 3,
         };
-        let kept = |ttl_s| Ok(KeptAlive { ttl_s, revision: 3 });
+        let kept = |ttl_s| Ok(KeptAlive { ttl_s, revision: 3, time_us: 9 });
         assert_eq!(
             renewals.finish(batch, Ok(written)),
             [('a', kept(70)), ('b', kept(50)), ('c', kept(70))]

@@ -228,7 +228,7 @@ impl Service {
         // request.
         self.propose(
             self.check(request.into(), size_bytes, serial),
-            |Written { result, revision }| {
+            |Written { result, revision, .. }| {
                 // If a session reuses a serial number, it gets the response to the first request,
                 // which may be of another type.
                 Ok(Executed {

@@ -241,6 +241,31 @@ impl Snapshot {
         records(self.keys().clone()).map(move |record| (record.revision(), event(&record, &values)))
     }
 
+    /// Returns each current key with `prefix`, and the length of its value.
+    pub fn live_sizes<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = (&'a [u8], usize)> {
+        self.keys().with_prefix(prefix).map(|record| (record.key(), record.value().len()))
+    }
+
+    /// Returns the key and the length of the value of each version that a compaction would remove:
+    /// the puts that were superseded since the last compaction, and the tombstones.
+    pub fn history_sizes(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        self.keys().changes_from(self.compact_revision() + 1).flat_map(|record| {
+            let key = record.key();
+            let old_bytes = record.previous().map_or(0, |old| old.data_bytes() as usize);
+            let sizes = [old_bytes.checked_sub(key.len()), record.is_tombstone().then_some(0)];
+            sizes.into_iter().flatten().map(move |bytes| (key, bytes))
+        })
+    }
+
+    /// Returns the create revision, the key and the lease of each leased key with `prefix`.
+    pub fn leased_with_prefix<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> impl Iterator<Item = (i64, &'a [u8], i64)> {
+        let records = self.keys().with_prefix(prefix);
+        records.filter_map(|it| Some((it.create_revision(), it.key(), it.lease()?)))
+    }
+
     /// Returns the revision of the first MVCC record (a version of a key) that no longer matches
     /// its hash, which indicates memory corruption. Takes time proportional to the state.
     pub fn damaged_record(&self) -> Option<i64> {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use crate::garbage::Garbage;
 use crate::snapshot::Snapshot;
 use crate::state::State;
@@ -10,8 +12,8 @@ use crate::tables::leases::MAX_LEASES_IN_ENTRY;
 use crate::tables::znodes::{Outcome, Tree};
 use crate::watch::Changes;
 use crate::{
-    Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Limits, OperationCounts, Quotas,
-    Rejection, Revision, StateHash, Users, ValueError, ValueView, Values, check,
+    Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Lease, Limits, OperationCounts,
+    Quotas, Rejection, Revision, StateHash, Users, ValueError, ValueView, Values, check,
 };
 
 /// The key-value state machine: the replicated state, and the methods that apply log entries to it.
@@ -71,6 +73,11 @@ impl Store {
     /// it.
     pub fn set_time(&mut self, time_us: u64) {
         self.time_us = time_us;
+    }
+
+    /// The cluster time that was last set, in microseconds.
+    pub fn time_us(&self) -> u64 {
+        self.time_us
     }
 
     /// Sets the term of the next entry. Must be called for the first entry of each term, after
@@ -274,6 +281,16 @@ impl Store {
     pub fn expired_leases(&self, now_us: u64) -> Vec<i64> {
         let over = self.state.leases().by_end().take_while(|lease| lease.end_us <= now_us);
         over.take(MAX_LEASES_IN_ENTRY).map(|lease| lease.id).collect()
+    }
+
+    /// The lease with this id, if it exists.
+    pub fn lease(&self, id: i64) -> Option<&Lease> {
+        self.state.leases().get(id)
+    }
+
+    /// The keys that are attached to a lease, in order.
+    pub fn leased_keys(&self, id: i64) -> impl Iterator<Item = &Bytes> {
+        self.state.keys().leased_keys(id)
     }
 
     /// The number of leases.

@@ -172,7 +172,7 @@ impl KeepAliveStream {
                     }
                 }
                 Some((id, outcome)) = next(&mut self.in_flight) => {
-                    let KeptAlive { ttl_s, revision } =
+                    let KeptAlive { ttl_s, revision, .. } =
                         outcome.map_err(|failure| to_status(failure.into()))?;
                     let header = Some(self.handle.responder_now().header(revision));
                     let response = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };

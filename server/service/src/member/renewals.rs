@@ -117,5 +117,10 @@ async fn forward(
     let Some(ttls) = ttls.into_iter().collect() else { return Ok(None) };
     let revision =
         member.inspect(|replica| replica.machine().map_or(0, |kv| kv.store().revision())).await?;
-    Ok(Some(Written { result: Ok(Response::Leases(LeaseResponse::Renewed(ttls))), revision }))
+    // The entries of etcd's log have no time.
+    Ok(Some(Written {
+        result: Ok(Response::Leases(LeaseResponse::Renewed(ttls))),
+        revision,
+        time_us: 0,
+    }))
 }

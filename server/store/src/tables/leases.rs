@@ -54,6 +54,11 @@ const RESTORED: u64 = u64::MAX;
 const FENCED: u64 = u64::MAX - 1;
 
 impl Lease {
+    /// Whether an entry after the cluster time `time_us` has granted or renewed the lease.
+    pub fn is_renewed_after(&self, time_us: u64) -> bool {
+        self.end_us > end_of(self.ttl_s, time_us)
+    }
+
     /// Creates a lease from a backup. It gets its full TTL, since it may have been renewed after
     /// the backup. The TTL runs from cluster time 0, at which the restored cluster begins.
     pub fn restored(id: i64, ttl_s: i64) -> Lease {

@@ -80,6 +80,12 @@ impl Watches {
         self.streams.len()
     }
 
+    /// The first key of each watch of a stream.
+    pub fn watched_keys(&self, stream: StreamId) -> impl Iterator<Item = &[u8]> {
+        let watches = self.streams.get(&stream).into_iter().flat_map(|it| it.watches.values());
+        watches.map(|watch| watch.range.start())
+    }
+
     /// The latest revision that the watches have received. All changes up to it are queued, sent,
     /// or left in the history for the watches that are behind.
     pub fn revision(&self) -> i64 {

@@ -213,6 +213,11 @@ impl Tree {
         levels.take_while(|&count| count > 0).sum()
     }
 
+    /// Returns the znodes whose paths begin with `prefix`, parents first. Scans the whole tree.
+    pub fn with_prefix<'a>(&self, prefix: &'a [u8]) -> impl Iterator<Item = Node> + use<'a> {
+        self.nodes.top_down().filter(move |node| node.path().starts_with(prefix))
+    }
+
     /// The paths of a session's ephemeral znodes, ascending.
     pub fn ephemerals(&self, session: i64) -> impl Iterator<Item = &Bytes> {
         self.ephemerals_from(session, Bytes::new())
