@@ -218,10 +218,11 @@ fn only_clients_the_server_and_the_binary_read_a_clock() {
 fn clients_need_nothing_but_the_api() {
     /// The client-side crates, and the libraries that they use. They may depend only on each other,
     /// and `api` on none of them.
-    const FOR_CLIENTS: [&str; 11] = [
+    const FOR_CLIENTS: [&str; 12] = [
         "api",
         "bench",
         "bolt",
+        "usage",
         "client",
         "connection",
         "console",
