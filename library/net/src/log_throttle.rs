@@ -2,9 +2,12 @@
 //! clients. Each message that is written reports how often the event occurred.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use crate::socket::RemoteAddr;
 
 /// The minimum time between two log messages of one throttle.
 const SILENCE: Duration = Duration::from_mins(1);
@@ -17,6 +20,8 @@ const MAX_REASONS: usize = 64;
 #[derive(Default)]
 pub struct LogThrottle {
     logged_at: Option<Instant>,
+    /// The number of messages since `logged_at`, the time of the first of them.
+    logged: u32,
     count_since_logged: u64,
 }
 
@@ -24,11 +29,19 @@ impl LogThrottle {
     /// Records an occurrence of the event. If a message should be logged now, returns the number of
     /// occurrences since the last message, including this one.
     pub fn record(&mut self) -> Option<u64> {
+        self.record_in_burst(1)
+    }
+
+    fn record_in_burst(&mut self, burst: u32) -> Option<u64> {
         self.count_since_logged += 1;
-        if self.is_silent() {
+        if !self.is_silent() {
+            self.logged_at = Some(Instant::now());
+            self.logged = 0;
+        }
+        if self.logged >= burst {
             return None;
         }
-        self.logged_at = Some(Instant::now());
+        self.logged += 1;
         Some(std::mem::take(&mut self.count_since_logged))
     }
 
@@ -50,13 +63,23 @@ impl ReasonThrottle {
     /// Records an occurrence of `reason`. If a message should be logged now, returns the number of
     /// occurrences since the last message, including this one.
     pub fn record(&mut self, reason: String) -> Option<u64> {
-        if self.reasons.len() == MAX_REASONS {
-            self.reasons.retain(|known, throttle| *known == reason || throttle.is_silent());
+        self.record_in_burst(reason, 1)
+    }
+
+    /// Like [`Self::record`], with a separate limit for each remote host.
+    pub fn record_from(&mut self, remote: RemoteAddr, reason: impl Display) -> Option<u64> {
+        self.record(format!("{:?} {reason}", remote.ip()))
+    }
+
+    /// Like [`Self::record`], but allows `burst` messages per minute for the reason.
+    pub fn record_in_burst(&mut self, reason: String, burst: u32) -> Option<u64> {
+        if self.reasons.len() == MAX_REASONS && !self.reasons.contains_key(&reason) {
+            self.reasons.retain(|_, throttle| throttle.is_silent());
         }
         if self.reasons.len() == MAX_REASONS && !self.reasons.contains_key(&reason) {
-            return self.overflow.record();
+            return self.overflow.record_in_burst(burst);
         }
-        self.reasons.entry(reason).or_default().record()
+        self.reasons.entry(reason).or_default().record_in_burst(burst)
     }
 }
 
@@ -71,6 +94,15 @@ mod tests {
         assert_eq!((throttle.record(), throttle.record()), (None, None));
         tokio::time::advance(SILENCE).await;
         assert_eq!(throttle.record(), Some(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_does_not_hide_another_host() {
+        let mut throttle = ReasonThrottle::default();
+        let logged = [(1, 5000), (1, 5001), (2, 5000)].map(|(host, port)| {
+            throttle.record_from(RemoteAddr::Address(([10, 0, 0, host], port).into()), "unknown CA")
+        });
+        assert_eq!(logged, [Some(1), None, Some(1)]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -52,6 +52,12 @@ pub enum RemoteAddr {
 }
 
 impl RemoteAddr {
+    /// The remote IP address; `None` for a Unix socket.
+    pub fn ip(self) -> Option<IpAddr> {
+        let RemoteAddr::Address(address) = self else { return None };
+        Some(address.ip().to_canonical())
+    }
+
     /// The remote host, for per-host limits: an IPv4 address or an IPv6 /64 network. `None` for a
     /// Unix socket.
     pub fn host(self) -> Option<IpAddr> {

@@ -11,7 +11,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tenure_net::socket::{Incoming, Socket, SocketListener};
-use tenure_net::{ConnectionLimiter, LogThrottle, Url};
+use tenure_net::{ConnectionLimiter, ReasonThrottle, Url};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, UnboundedSender};
@@ -84,7 +84,7 @@ async fn read_preamble(socket: &mut Socket) -> io::Result<Vec<u8>> {
 async fn route(listener: SocketListener, routes: Routes) {
     let mut unrouted = JoinSet::new();
     let limiter = Arc::new(ConnectionLimiter::default());
-    let mut refusals = LogThrottle::default();
+    let mut refusals = ReasonThrottle::default();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
@@ -108,7 +108,7 @@ async fn route(listener: SocketListener, routes: Routes) {
                 let address = incoming.1;
                 let route = group.as_ref().ok().and_then(|group| routes.get(group));
                 if route.is_none_or(|route| route.send(incoming).is_err())
-                    && let Some(times) = refusals.record()
+                    && let Some(times) = refusals.record_from(address, format_args!("{group:?}"))
                 {
                     let group = group.ok().map(|name| String::from_utf8_lossy(&name).into_owned());
                     tracing::info!(

@@ -120,10 +120,10 @@ pub(crate) async fn accept(
     }
 }
 
-/// Logs a rejected connection. The log is throttled per reason, because peers retry several times a
-/// second.
+/// Logs a rejected connection. The log is throttled per host and reason, because peers retry
+/// several times a second.
 fn log_rejection(throttle: &mut ReasonThrottle, remote: RemoteAddr, error: &io::Error) {
-    if let Some(times) = throttle.record(error.to_string()) {
+    if let Some(times) = throttle.record_from(remote, error) {
         tracing::warn!(address = %remote, %error, times, "rejected connection on peer endpoint");
     }
 }

@@ -123,7 +123,7 @@ pub(crate) async fn accept_tunnels(
                     connections.spawn(receiver.receive(stream, transport.clone()));
                 }
                 Ok((peer, Err(error))) if !is_end(&error) => {
-                    if let Some(times) = rejections.record(error.to_string()) {
+                    if let Some(times) = rejections.record(format!("{peer} {error}")) {
                         tracing::warn!(%peer, %error, times, "rejected a relayed connection");
                     }
                 }

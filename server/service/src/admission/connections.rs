@@ -57,7 +57,7 @@ pub struct Connections {
     metrics: ConnectionMetrics,
     /// Chooses the connection to evict when the connection limit is reached.
     limiter: Arc<ConnectionLimiter>,
-    evictions: Arc<Mutex<LogThrottle>>,
+    evictions: Arc<Mutex<ReasonThrottle>>,
     memory: Arc<MemoryBudget>,
     failed_handshakes: Arc<Mutex<ReasonThrottle>>,
 }
@@ -68,7 +68,7 @@ pub struct Acceptor {
     listener: Listener,
     /// Accepted sockets that wait because the connection limit is reached, oldest first.
     waiting: VecDeque<(Socket, RemoteAddr)>,
-    full: LogThrottle,
+    full: ReasonThrottle,
     failed: LogThrottle,
 }
 
@@ -135,7 +135,7 @@ impl Connections {
             connections: self.clone(),
             listener,
             waiting: VecDeque::new(),
-            full: LogThrottle::default(),
+            full: ReasonThrottle::default(),
             failed: LogThrottle::default(),
         }
     }
@@ -162,7 +162,11 @@ impl Connections {
             tracing::debug!(address = %remote, "evicted a connection that had sent no request");
             return;
         }
-        let times = self.evictions.lock().unwrap_or_else(PoisonError::into_inner).record();
+        let times = self
+            .evictions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .record_from(remote, "evicted");
         if let Some(times) = times {
             tracing::warn!(
                 address = %remote,
@@ -189,7 +193,7 @@ impl Connections {
             .failed_handshakes
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .record(error.to_string());
+            .record_from(remote, &error);
         if let Some(times) = times {
             tracing::warn!(
                 address = %remote,
@@ -225,8 +229,9 @@ impl Acceptor {
                         break (socket, remote, permit);
                     }
                     connections.metrics.over_limit.inc();
-                    if let Some(times) = full.record() {
+                    if let Some(times) = full.record_from(remote, "full") {
                         tracing::warn!(
+                            address = %remote,
                             limit = connections.limit,
                             times,
                             "client connection limit reached; new connections wait or are \

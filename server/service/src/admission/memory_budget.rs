@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_net::LogThrottle;
+use tenure_net::ReasonThrottle;
 use tenure_net::socket::RemoteAddr;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -134,7 +134,7 @@ struct Connected {
     /// The clients that were last told to close their connections because the budget was exhausted.
     leaving: Vec<Weak<Client>>,
     last_told: Option<Instant>,
-    told: LogThrottle,
+    told: ReasonThrottle,
 }
 
 /// The memory account of one client connection.
@@ -272,8 +272,8 @@ impl MemoryBudget {
             connected.leaving.push(Arc::downgrade(&client));
         }
         let connections = connected.leaving.len();
-        if let Some(times) = connected.told.record() {
-            let host = largest.map_or_else(|| "this machine".to_owned(), |host| host.to_string());
+        let host = largest.map_or_else(|| "this machine".to_owned(), |host| host.to_string());
+        if let Some(times) = connected.told.record(host.clone()) {
             tracing::warn!(
                 %host,
                 connections,

@@ -377,7 +377,9 @@ impl Connection {
                 Ok(None) => break,
                 Ok(frame) => frame,
                 Err(error) => {
-                    if let Some(times) = self.server.lock().refusals.record() {
+                    if let Some(times) =
+                        self.server.lock().refusals.record_from(self.remote, "too large")
+                    {
                         let address = self.remote;
                         tracing::warn!(
                             %address,
@@ -478,7 +480,9 @@ impl Connection {
                 // No response is sent: the client would conclude from it that its session has
                 // expired.
                 Output::Connected(Err(refusal)) => {
-                    if let Some(times) = self.server.lock().refusals.record() {
+                    if let Some(times) =
+                        self.server.lock().refusals.record_from(self.remote, format!("{refusal:?}"))
+                    {
                         let reason = if refusal == Refusal::Ahead {
                             "the client has seen a zxid ahead of this cluster's and must be \
                              restarted"

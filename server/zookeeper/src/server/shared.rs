@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tenure_kv::Proposal;
 use tenure_kv::zookeeper::{Output, Processor};
-use tenure_net::LogThrottle;
+use tenure_net::ReasonThrottle;
 use tenure_net::socket::RemoteAddr;
 use tenure_raft::Time;
 use tenure_service::{Service, TreeUpdate};
@@ -49,9 +49,9 @@ pub(super) struct State {
     pub(super) peers: BTreeMap<u64, Peer>,
     pub(super) last_id: u64,
     pub(super) statistics: Statistics,
-    pub(super) refusals: LogThrottle,
-    excesses: LogThrottle,
-    slow_watchers: LogThrottle,
+    pub(super) refusals: ReasonThrottle,
+    excesses: ReasonThrottle,
+    slow_watchers: ReasonThrottle,
 }
 
 /// The part of a connection's state that other tasks use: its wake-up signal and its statistics.
@@ -120,17 +120,18 @@ impl State {
 
     /// Counts and logs the writes of this member's clients that have run into a limit of a quota.
     fn on_outcome(&mut self, outcome: &Outcome) {
-        if outcome.connection.is_none() {
-            return;
-        }
+        let Some(connection) = outcome.connection else { return };
         for effect in &outcome.effects {
             let Effect::OverQuota(excess) = effect else { continue };
             let rejected = excess.limit.is_hard;
             if rejected {
                 self.statistics.on_over_quota(&excess.path);
             }
-            if let Some(times) = self.excesses.record() {
-                tracing::warn!(%excess, rejected, times, "ZooKeeper quota exceeded");
+            let reason = format_args!("{:.256} {rejected}", String::from_utf8_lossy(&excess.path));
+            if let Some(address) = self.peers.get(&connection).map(|peer| peer.remote)
+                && let Some(times) = self.excesses.record_from(address, reason)
+            {
+                tracing::warn!(%address, %excess, rejected, times, "ZooKeeper quota exceeded");
             }
         }
     }
@@ -140,10 +141,16 @@ impl State {
         for id in self.processor.take_slow_watchers() {
             service.metrics().zookeeper.slow_watchers.inc();
             if let Some(peer) = self.peers.get(&id)
-                && let Some(times) = self.slow_watchers.record()
+                && let Some(times) = self.slow_watchers.record_from(peer.remote, "slow")
             {
                 let address = peer.remote;
-                tracing::warn!(%address, times, "closed a ZooKeeper watcher that is far behind");
+                let session = self.processor.session(id).map(|it| format!("{:#x}", it.id));
+                tracing::warn!(
+                    %address,
+                    session,
+                    times,
+                    "closed a ZooKeeper watcher that is far behind"
+                );
             }
         }
     }
