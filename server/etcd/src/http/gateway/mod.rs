@@ -98,7 +98,9 @@ pub(crate) fn failed(status: &Status) -> Response<Body> {
 }
 
 fn refused(status: StatusCode, code: Code, message: &str) -> Response<Body> {
-    let body = serde_json::json!({ "code": code as i32, "message": message }).to_string();
+    // Clients that were written for etcd up to 3.5, such as Patroni 4.0, read the field `error`.
+    let body = serde_json::json!({ "code": code as i32, "error": message, "message": message });
+    let body = body.to_string();
     let mut response = Response::new(Body::new(axum::body::Body::from(body)));
     *response.status_mut() = status;
     response

@@ -14,8 +14,8 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::conversion::{Conversion, Converter};
-use super::failed;
 use super::splitter::Splitter;
+use super::{failed, http_status};
 
 /// The header in which etcd's gateway exposes the content type of the underlying gRPC response.
 const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
@@ -46,7 +46,11 @@ pub(super) async fn convert(
             Some(Ok(first)) if messages.splitter.is_within_message() => {
                 Body::new(Chunked { first: Some(first), messages })
             }
-            Some(Ok(object)) => Body::new(axum::body::Body::from(object)),
+            // The call ends, and is recorded, only with its trailers.
+            Some(Ok(object)) => match poll_fn(|cx| messages.poll_next(cx)).await {
+                Some(Err(status)) => return failed(&status),
+                Some(Ok(_)) | None => Body::new(axum::body::Body::from(object)),
+            },
             Some(Err(status)) => return failed(&status),
             None => return failed(&Status::internal("the call has no response")),
         }
@@ -135,10 +139,22 @@ impl HttpBody for Chunked {
                 if messages.splitter.is_within_message() || !messages.is_stream {
                     return Err(status);
                 }
-                let error = json!({ "code": status.code() as i32, "message": status.message() });
-                Ok(format!("{}\n", json!({ "error": error })).into())
+                Ok(error_line(&status))
             })
         });
         Poll::Ready(text.map(|text| text.map(Frame::data)))
     }
+}
+
+/// Formats the error that ends a stream, with the fields of both etcd 3.5 and later versions.
+fn error_line(status: &Status) -> Bytes {
+    let http = http_status(status.code());
+    let error = json!({
+        "code": status.code() as i32,
+        "grpc_code": status.code() as i32,
+        "http_code": http.as_u16(),
+        "http_status": http.canonical_reason().unwrap_or_default(),
+        "message": status.message(),
+    });
+    format!("{}\n", json!({ "error": error })).into()
 }
