@@ -1,0 +1,202 @@
+//! The recent load by client and prefix, for `tenure top`.
+//!
+//! The table is bounded by getting coarser as it fills: a request without a row of its own counts
+//! for a shorter prefix, then for its host, and at last for all other clients. So no request is
+//! lost, and nothing is evicted. A new table begins every period, and a busy client is among the
+//! first to get a row in it.
+
+use std::hash::BuildHasher;
+
+use hashbrown::{DefaultHashBuilder, HashTable};
+use tokio::time::{Duration, Instant};
+
+use super::origin::{Address, Origin};
+
+/// The time after which a new table begins. A report covers the current and the previous period.
+const PERIOD: Duration = Duration::from_secs(30);
+/// The maximum length of a prefix, in bytes.
+const MAX_PREFIX_BYTES: usize = 128;
+
+/// The requests of a period, and the watches and leases that exist now.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Load {
+    /// The number of requests.
+    pub requests: u64,
+    /// The number of those requests that were writes.
+    pub writes: u64,
+    /// The number of those requests that were refused for lack of permission, or at a limit.
+    pub refused: u64,
+    /// The bytes of requests.
+    pub received_bytes: u64,
+    /// The bytes of responses and watch events.
+    pub sent_bytes: u64,
+    /// The number of watches.
+    pub watches: u64,
+    /// The number of leases and ZooKeeper sessions.
+    pub leases: u64,
+}
+
+impl Load {
+    fn add(&mut self, other: &Load) {
+        self.requests += other.requests;
+        self.writes += other.writes;
+        self.refused += other.refused;
+        self.received_bytes += other.received_bytes;
+        self.sent_bytes += other.sent_bytes;
+        self.watches += other.watches;
+        self.leases += other.leases;
+    }
+}
+
+/// The load that one client puts on one prefix.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LoadRow {
+    /// The client.
+    pub origin: Origin,
+    /// The prefix; empty for requests without a key.
+    pub prefix: Box<[u8]>,
+    /// The load, which no other row includes.
+    pub load: Load,
+}
+
+/// The load by client and prefix, in fewer than 17,500 rows.
+#[derive(Default)]
+pub struct LoadTable {
+    rows: HashTable<LoadRow>,
+    hasher: DefaultHashBuilder,
+}
+
+impl LoadTable {
+    /// Adds `load` to the most precise row for `origin` and `key` that exists or has room.
+    pub fn add(&mut self, origin: &Origin, key: &[u8], load: &Load) {
+        let key = &key[..key.len().min(MAX_PREFIX_BYTES)];
+        let prefix = Some(directories(key, 3)).filter(|it| !it.is_empty()).unwrap_or(key);
+        if self.try_add(origin, prefix, load, 1 << 10) {
+            return;
+        }
+        let prefix = directories(key, 2);
+        if self.try_add(origin, prefix, load, 4 << 10) {
+            return;
+        }
+        let prefix = directories(key, 1);
+        let host = Origin { address: origin.address.host(), ..origin.clone() };
+        let others = Origin::new(Address::Unknown, origin.protocol);
+        let _ = self.try_add(&host, prefix, load, 12 << 10)
+            || self.try_add(&host, b"", load, 16 << 10)
+            || self.try_add(&others, prefix, load, 17 << 10)
+            || self.try_add(&others, b"", load, usize::MAX);
+    }
+
+    /// Adds `load` to a row, unless the row is new and the table has `max_rows` already.
+    fn try_add(&mut self, origin: &Origin, prefix: &[u8], load: &Load, max_rows: usize) -> bool {
+        let hash_of = |origin: &Origin, prefix: &[u8]| self.hasher.hash_one((origin, prefix));
+        let hash = hash_of(origin, prefix);
+        if let Some(row) =
+            self.rows.find_mut(hash, |it| it.origin == *origin && *it.prefix == *prefix)
+        {
+            row.load.add(load);
+        } else if self.rows.len() < max_rows {
+            let row = LoadRow { origin: origin.clone(), prefix: prefix.into(), load: *load };
+            self.rows.insert_unique(hash, row, |row| hash_of(&row.origin, &row.prefix));
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// The rows, in no particular order.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &LoadRow> {
+        self.rows.iter()
+    }
+}
+
+/// Returns the first `count` directories of `key`, with the final slash.
+fn directories(key: &[u8], count: usize) -> &[u8] {
+    let slashes = (1..key.len()).filter(|&at| key[at] == b'/');
+    slashes.take(count).last().map_or(&[], |at| &key[..=at])
+}
+
+/// The load of the last 30 to 60 seconds.
+pub(super) struct RecentLoad {
+    previous: LoadTable,
+    current: LoadTable,
+    /// The start of the time that the two tables cover.
+    since: Instant,
+    period_end: Instant,
+}
+
+impl RecentLoad {
+    pub(super) fn new(now: Instant) -> RecentLoad {
+        RecentLoad {
+            previous: LoadTable::default(),
+            current: LoadTable::default(),
+            since: now,
+            period_end: now + PERIOD,
+        }
+    }
+
+    /// Returns the table of the period that contains `now`.
+    pub(super) fn at(&mut self, now: Instant) -> &mut LoadTable {
+        while now >= self.period_end {
+            self.previous = std::mem::take(&mut self.current);
+            self.since = self.period_end - PERIOD;
+            self.period_end += PERIOD;
+        }
+        &mut self.current
+    }
+
+    /// Returns the rows of both periods, and the time that they cover.
+    pub(super) fn report(&mut self, now: Instant) -> (Vec<LoadRow>, Duration) {
+        self.at(now);
+        (self.previous.rows().chain(self.current.rows()).cloned().collect(), now - self.since)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::activity::origin::Protocol;
+
+    fn add(table: &mut LoadTable, host: u32, key: &str) {
+        let origin =
+            Origin::new(Address::Connection(Ipv4Addr::from(host).into(), 1), Protocol::Grpc);
+        table.add(&origin, key.as_bytes(), &Load { requests: 1, ..Load::default() });
+    }
+
+    fn requests(table: &LoadTable, matches: impl Fn(&LoadRow) -> bool) -> u64 {
+        table.rows().filter(|row| matches(row)).map(|row| row.load.requests).sum()
+    }
+
+    #[test]
+    fn a_client_with_many_prefixes_hides_neither_itself_nor_a_later_client() {
+        let mut table = LoadTable::default();
+        (0..20_000).for_each(|number| add(&mut table, 1, &format!("/app/{number}/key")));
+        add(&mut table, 2, "/other/key");
+        let is_from = |row: &LoadRow, host| row.origin.address.host().to_string() == host;
+        assert_eq!(
+            requests(&table, |it| is_from(it, "0.0.0.1") && it.prefix.starts_with(b"/app/")),
+            20_000
+        );
+        assert_eq!(requests(&table, |it| is_from(it, "0.0.0.2") && *it.prefix == *b"/other/"), 1);
+    }
+
+    #[test]
+    fn any_number_of_clients_and_prefixes_is_counted_in_bounded_rows() {
+        let mut table = LoadTable::default();
+        (0..40_000).for_each(|number| add(&mut table, number, &format!("/{number}/key")));
+        assert!(table.rows().count() < 17_500);
+        assert_eq!(requests(&table, |_| true), 40_000);
+    }
+
+    #[test]
+    fn a_request_is_reported_for_one_to_two_periods() {
+        let start = Instant::now();
+        let mut recent = RecentLoad::new(start);
+        add(recent.at(start), 1, "key");
+        let (rows, window) = recent.report(start + PERIOD * 3 / 2);
+        assert_eq!((rows.len(), window), (1, PERIOD * 3 / 2));
+        assert_eq!(recent.report(start + PERIOD * 2), (Vec::new(), PERIOD));
+    }
+}

@@ -1,0 +1,128 @@
+//! The source of a request: a client's address, protocol and user.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use tenure_net::socket::RemoteAddr;
+
+/// The length to which a user name is cut, in bytes.
+const MAX_USER_BYTES: usize = 256;
+/// The text between the identities of a ZooKeeper client that has several.
+const IDENTITY_SEPARATOR: &str = " + ";
+
+/// The protocol of a request.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Protocol {
+    /// etcd's gRPC API.
+    Grpc,
+    /// etcd's JSON gateway, or another HTTP endpoint.
+    Http,
+    /// ZooKeeper's protocol.
+    ZooKeeper,
+}
+
+impl Protocol {
+    /// The protocol's name in logs and reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Protocol::Grpc => "grpc",
+            Protocol::Http => "http",
+            Protocol::ZooKeeper => "zookeeper",
+        }
+    }
+}
+
+/// The address of a client, as precisely as it is known.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Address {
+    /// The remote end of a TCP connection.
+    Connection(IpAddr, u16),
+    /// Any connection from this IP address.
+    Host(IpAddr),
+    /// A Unix socket.
+    Local,
+    /// Any client; displayed as an empty string.
+    Unknown,
+}
+
+impl Address {
+    /// Returns the address without its port.
+    #[must_use]
+    pub fn host(self) -> Address {
+        if let Address::Connection(ip, _) = self { Address::Host(ip) } else { self }
+    }
+
+    /// Parses `IP:PORT`, `IP` or `local`.
+    pub fn parse(text: &str) -> Option<Address> {
+        let connection = text.parse().ok().map(|it| RemoteAddr::Address(it).into());
+        let host = || text.parse().ok().map(|ip: IpAddr| Address::Host(ip.to_canonical()));
+        connection.or_else(host).or((text == "local").then_some(Address::Local))
+    }
+}
+
+impl From<RemoteAddr> for Address {
+    fn from(remote: RemoteAddr) -> Address {
+        match remote {
+            RemoteAddr::Address(it) => Address::Connection(it.ip().to_canonical(), it.port()),
+            RemoteAddr::Local => Address::Local,
+        }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Address::Connection(ip, port) => SocketAddr::new(ip, port).fmt(f),
+            Address::Host(ip) => ip.fmt(f),
+            Address::Local => f.write_str("local"),
+            Address::Unknown => Ok(()),
+        }
+    }
+}
+
+/// The client that has sent a request.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Origin {
+    /// The client's address.
+    pub address: Address,
+    /// The client's protocol.
+    pub protocol: Protocol,
+    /// The client's user, not escaped. A ZooKeeper client has identities such as `sasl:kafka`.
+    pub user: Option<Arc<str>>,
+}
+
+impl Origin {
+    /// Creates the origin of a client without a user.
+    pub fn new(address: Address, protocol: Protocol) -> Origin {
+        Origin { address, protocol, user: None }
+    }
+
+    /// Replaces the user.
+    pub fn set_user(&mut self, name: &str) {
+        if self.user.as_deref() != Some(name) {
+            self.user = Some(name[..name.floor_char_boundary(MAX_USER_BYTES)].into());
+        }
+    }
+
+    /// Adds an identity of a ZooKeeper client to the user.
+    pub fn add_identity(&mut self, identity: &str) {
+        match &self.user {
+            Some(_) if self.user_names().any(|known| known == identity) => {}
+            Some(known) => self.set_user(&format!("{known}{IDENTITY_SEPARATOR}{identity}")),
+            None => self.set_user(identity),
+        }
+    }
+
+    /// The name of the user, or each identity of a ZooKeeper client.
+    pub(crate) fn user_names(&self) -> impl Iterator<Item = &str> {
+        let count = if self.protocol == Protocol::ZooKeeper { usize::MAX } else { 1 };
+        self.user.iter().flat_map(move |user| user.splitn(count, IDENTITY_SEPARATOR))
+    }
+
+    /// The first name that the client has proved. ZooKeeper's digest scheme accepts any name.
+    pub(crate) fn verified_user(&self) -> Option<&str> {
+        let is_proved = |name: &str| name.starts_with("sasl:") || name.starts_with("x509:");
+        self.user_names().find(|name| self.protocol != Protocol::ZooKeeper || is_proved(name))
+    }
+}

@@ -1,0 +1,260 @@
+//! Begins the records of requests, and passes the finished ones to their consumers.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::future::poll_fn;
+use std::ops::{Deref, DerefMut};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tenure_kv::{Ending, Owner};
+use tenure_runtime::Host;
+use tokio::time::{Duration, Instant};
+
+use super::audit::AuditLog;
+use super::holders::{Holder, Holders};
+use super::load::{Load, LoadRow, RecentLoad};
+use super::log::{RequestLog, non_empty};
+use super::origin::{Address, Origin, Protocol};
+use super::record::{Class, KeyWrite, Record, Verdict};
+
+/// The maximum number of keys in one audit line about the end of a lease or session.
+const KEYS_PER_LINE: usize = 256;
+
+thread_local! {
+    /// The record of the request that this thread is serving: see [`Recording::enter`].
+    static CURRENT: RefCell<Option<Box<Record>>> = const { RefCell::new(None) };
+}
+
+/// Calls `change` with the record of the request that is being served, if there is one.
+pub fn note<T>(change: impl FnOnce(&mut Record) -> T) -> Option<T> {
+    CURRENT.with_borrow_mut(|current| current.as_deref_mut().map(change))
+}
+
+/// Returns the client of the request that is being served, or else an unknown client.
+pub fn current_origin() -> Origin {
+    note(|record| record.origin.clone()).unwrap_or(Origin::new(Address::Unknown, Protocol::Grpc))
+}
+
+/// An exporter of traces.
+pub trait Tracer: Send + Sync + fmt::Debug {
+    /// Decides whether to trace a request that has just ended, and queues its spans. Must not block.
+    fn on_request(&self, record: &Record, ended: Instant);
+}
+
+/// The optional consumers of records.
+#[derive(Clone, Default, Debug)]
+pub struct RecordOptions {
+    /// The queue of the audit log, which the caller must write to a file.
+    pub audit: Option<Arc<AuditLog>>,
+    /// The exporter of traces.
+    pub tracer: Option<Arc<dyn Tracer>>,
+}
+
+/// The consumers of a member's records.
+pub struct Recorder {
+    host: Host,
+    options: RecordOptions,
+    log: RequestLog,
+    load: Mutex<RecentLoad>,
+    holders: Mutex<Holders>,
+}
+
+impl Recorder {
+    pub(crate) fn new(host: Host, options: RecordOptions, slow: Duration) -> Arc<Recorder> {
+        let load = Mutex::new(RecentLoad::new(Instant::now()));
+        Arc::new(Recorder {
+            host,
+            options,
+            log: RequestLog::new(slow),
+            load,
+            holders: Mutex::default(),
+        })
+    }
+
+    /// The optional consumers.
+    pub fn options(&self) -> &RecordOptions {
+        &self.options
+    }
+
+    /// Begins the record of a request that has arrived at the time `began`.
+    pub fn begin(
+        self: &Arc<Self>,
+        origin: Origin,
+        call: &'static str,
+        class: Class,
+        began: Instant,
+    ) -> Recording {
+        let mut record = Box::new(Record::new(origin, call, class, began));
+        record.lists_writes = self.options.audit.is_some();
+        Recording { record: Some(record), recorder: Some(self.clone()) }
+    }
+
+    /// Counts bytes that are sent outside a single response, such as watch events.
+    pub fn on_streamed(&self, origin: &Origin, key: &[u8], sent_bytes: u64) {
+        self.load().at(Instant::now()).add(origin, key, &Load { sent_bytes, ..Load::default() });
+    }
+
+    /// Remembers the client of a lease or session. `stamp` is the cluster time of the lease's grant
+    /// or renewal in microseconds, or the session's generation.
+    pub fn set_holder(&self, owner: Owner, origin: Origin, stamp: u64) {
+        self.holders().set(owner, Holder { origin, stamp });
+    }
+
+    pub(crate) fn holders(&self) -> MutexGuard<'_, Holders> {
+        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the recent requests by client and prefix, and the time that they cover.
+    pub(crate) fn recent_load(&self) -> (Vec<LoadRow>, Duration) {
+        self.load().report(Instant::now())
+    }
+
+    fn load(&self) -> MutexGuard<'_, RecentLoad> {
+        self.load.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn finish(&self, record: &mut Record, ended: Instant) {
+        let load = Load {
+            requests: 1,
+            writes: (record.class == Class::Write).into(),
+            refused: matches!(record.verdict, Verdict::Denied | Verdict::Limited).into(),
+            received_bytes: record.request_bytes,
+            sent_bytes: if record.may_last { 0 } else { record.response_bytes },
+            ..Load::default()
+        };
+        self.load().at(ended).add(&record.origin, &record.key, &load);
+        self.log.write(record, ended);
+        if let Some(audit) = self.options.audit.as_ref().filter(|audit| audit.wants(record)) {
+            record.list_writes(None);
+            audit.push(record, ended - record.began, self.host.unix_time());
+        }
+        if let Some(tracer) = &self.options.tracer {
+            tracer.on_request(record, ended);
+        }
+    }
+
+    /// Logs the end of a lease, a session or an expiring znode, with the keys that it has deleted.
+    pub(crate) async fn on_ending(&self, ending: &Ending) {
+        let &Ending { owner, is_expiry, revision, ref deleted } = ending;
+        let (call, protocol) = match (owner, is_expiry) {
+            (Some(Owner::Lease(_)), true) => ("LeaseExpired", Protocol::Grpc),
+            (Some(Owner::Lease(_)), false) => ("LeaseEnded", Protocol::Grpc),
+            (Some(Owner::Session(_)), true) => ("SessionExpired", Protocol::ZooKeeper),
+            (Some(Owner::Session(_)), false) => ("SessionEnded", Protocol::ZooKeeper),
+            (None, _) => ("ZnodeExpired", Protocol::ZooKeeper),
+        };
+        // Any client can have asked for the end, and that request has a record of its own.
+        let holder = owner.and_then(|owner| self.holders().remove(owner)).filter(|_| is_expiry);
+        let origin = holder.map_or(Origin::new(Address::Unknown, protocol), |it| it.origin);
+        let mut record =
+            Record { owner, revision, ..Record::new(origin, call, Class::Write, Instant::now()) };
+        record.succeed();
+        if is_expiry {
+            log_expiry(&record, deleted.len());
+        }
+        let Some(audit) = &self.options.audit else { return };
+        let no_keys = (is_expiry && deleted.is_empty()).then_some(&deleted[..]);
+        for keys in deleted.chunks(KEYS_PER_LINE).chain(no_keys) {
+            record.writes = keys.iter().map(|key| KeyWrite::new("delete", key.clone())).collect();
+            audit.push(&record, Duration::ZERO, self.host.unix_time());
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+}
+
+fn log_expiry(record: &Record, deleted: usize) {
+    let address = record.origin.address.to_string();
+    let address = non_empty(&address);
+    let user = record.user();
+    let user = non_empty(&user);
+    if let Some(session) = record.session() {
+        tracing::info!(session, address, user, deleted, "a ZooKeeper session has expired");
+    } else if record.owner.is_some() {
+        // Expiry is the normal end of many leases, such as those of Kubernetes' events.
+        tracing::debug!(lease = record.lease(), address, user, deleted, "a lease has expired");
+    }
+}
+
+/// The record of a request in flight. Dropping it ends the request, so that a client cannot avoid
+/// the audit log by disconnecting.
+pub struct Recording {
+    /// The record; `None` only while it is the thread's current one.
+    record: Option<Box<Record>>,
+    recorder: Option<Arc<Recorder>>,
+}
+
+impl Recording {
+    /// Creates a recording that is reported nowhere. It attributes work that is no request by
+    /// itself to a client, such as a batch of ZooKeeper's requests.
+    pub fn unreported(origin: Origin) -> Recording {
+        let record = Record::new(origin, "", Class::Upkeep, Instant::now());
+        Recording { record: Some(Box::new(record)), recorder: None }
+    }
+
+    /// Calls `work`, during which [`note`] refers to this record.
+    pub fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        /// A guard that takes the record back, even after a panic.
+        struct Entered<'a>(&'a mut Recording);
+        impl Drop for Entered<'_> {
+            fn drop(&mut self) {
+                self.0.swap_with_current();
+            }
+        }
+        self.swap_with_current();
+        let _entered = Entered(self);
+        work()
+    }
+
+    #[inline]
+    fn swap_with_current(&mut self) {
+        CURRENT.with_borrow_mut(|current| std::mem::swap(current, &mut self.record));
+    }
+
+    /// Runs a future, during which [`note`] refers to this record.
+    pub async fn scope<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|context| self.enter(|| work.as_mut().poll(context))).await
+    }
+
+    /// Counts bytes of the response. Those of a stream appear in the load at once.
+    pub fn on_sent(&mut self, bytes: u64) {
+        self.response_bytes += bytes;
+        if self.may_last
+            && let Some(recorder) = &self.recorder
+        {
+            recorder.on_streamed(&self.origin, &self.key, bytes);
+        }
+    }
+
+    /// Ends the request at the time `ended`, unless it has ended already.
+    pub fn finish(&mut self, ended: Instant) {
+        if let Some(recorder) = self.recorder.take() {
+            recorder.finish(self, ended);
+        }
+    }
+}
+
+impl Deref for Recording {
+    type Target = Record;
+
+    #[inline]
+    fn deref(&self) -> &Record {
+        self.record.as_ref().expect("`enter` borrows the recording")
+    }
+}
+
+impl DerefMut for Recording {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Record {
+        self.record.as_mut().expect("`enter` borrows the recording")
+    }
+}
+
+impl Drop for Recording {
+    fn drop(&mut self) {
+        if self.recorder.is_some() {
+            self.finish(Instant::now());
+        }
+    }
+}
