@@ -505,6 +505,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         grpc_keepalive_timeout: Duration::ZERO,
         watch_progress_notify_interval: Duration::from_mins(10),
         extensive_metrics: false,
+        records: tenure_server::activity::RecordOptions::default(),
         warning_unary_request_duration: Duration::from_mins(1),
         snapshot_count: 10_000,
         snapshot_catchup_entries: 5000,

@@ -2,8 +2,12 @@
 //!
 //! Source: the behaviour of etcd 3.7.3.
 
+use tenure_service::activity::Class;
+
 /// The full name of the gRPC service for watches.
 pub(crate) const WATCH: &str = "etcdserverpb.Watch";
+/// The path of `LeaseKeepAlive`, which takes a stream of requests.
+pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// Whether `path` names a stream that would stay open and silent without a leader.
 pub(crate) fn is_leader_stream(path: &str) -> bool {
@@ -196,6 +200,32 @@ impl Method {
     pub(crate) fn at(path: &str) -> &'static Method {
         const OTHER: Method = Method { path: "", json: &[], rule: Rule::Root, kind: Kind::Quorum };
         METHODS.iter().find(|method| method.path == path).unwrap_or(&OTHER)
+    }
+
+    /// The kind of the method's calls in the logs. The handlers of `Txn` and `Alarm` refine it.
+    pub(crate) fn class(&self) -> Class {
+        Class::Admin(match self.path.rsplit('/').next().unwrap_or_default() {
+            "Range" | "RangeStream" | "LeaseTimeToLive" | "LeaseLeases" | "MemberList"
+            | "Alarm" | "Status" | "Hash" | "HashKV" | "AuthStatus" | "UserGet" | "UserList"
+            | "RoleGet" | "RoleList" | "Leader" | "Observe" => return Class::Read,
+            "Put" | "DeleteRange" | "Txn" | "Compact" | "LeaseGrant" | "LeaseRevoke" | "Lock"
+            | "Unlock" | "Campaign" | "Proclaim" | "Resign" => return Class::Write,
+            "Watch" | "LeaseKeepAlive" => return Class::Upkeep,
+            "Authenticate" => return Class::Login,
+            "AuthEnable" => "enabled authentication",
+            "AuthDisable" => "disabled authentication",
+            "UserAdd" => "added a user",
+            "UserDelete" => "deleted a user",
+            "UserChangePassword" => "changed the password of a user",
+            "UserGrantRole" => "granted a role to a user",
+            "UserRevokeRole" => "revoked a role from a user",
+            "RoleAdd" => "added a role",
+            "RoleDelete" => "deleted a role",
+            "RoleGrantPermission" => "granted a permission to a role",
+            "RoleRevokePermission" => "revoked a permission from a role",
+            "Snapshot" => "sent a snapshot to a client",
+            _ => "served an administrative call",
+        })
     }
 
     /// Returns the method at a path of the JSON gateway, given without the prefix `/v3/`.

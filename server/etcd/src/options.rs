@@ -39,8 +39,6 @@ pub struct Options {
     pub grpc_keepalive_timeout: Duration,
     /// Whether the metrics include a latency histogram for each gRPC method.
     pub extensive_metrics: bool,
-    /// The duration above which a request is logged as slow.
-    pub slow_request: Duration,
     /// The Raft election timeout, in milliseconds. The timeout for a leadership transfer is derived
     /// from it.
     pub election_timeout_ms: u64,

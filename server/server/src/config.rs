@@ -12,6 +12,7 @@ use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::data_dir::{CHECKPOINT_DIR, LOG_DIR, MEMBER_DIR};
 use tenure_runtime::{EarlyCommit, Host, Options, OptionsError};
+use tenure_service::activity::RecordOptions;
 use tenure_service::{AutoCompaction, Jwt, JwtSettings, MemoryProbe, RootPassword};
 use tenure_zookeeper::{Address, ClientAuth, Scheme};
 
@@ -139,6 +140,8 @@ pub struct Config {
     pub extensive_metrics: bool,
     /// The duration above which a request is logged as slow.
     pub warning_unary_request_duration: Duration,
+    /// The audit log, and the exporter of traces.
+    pub records: RecordOptions,
     /// The number of entries between two checkpoints. Each member varies the number by up to an
     /// eighth.
     pub snapshot_count: u64,
@@ -477,6 +480,8 @@ impl Config {
             root_password: self.root_password.clone(),
             jwt,
             predecessor: None,
+            slow_request: self.warning_unary_request_duration,
+            records: self.records.clone(),
         }
     }
 
@@ -496,7 +501,6 @@ impl Config {
             grpc_keepalive_interval: self.grpc_keepalive_interval,
             grpc_keepalive_timeout: self.grpc_keepalive_timeout,
             extensive_metrics: self.extensive_metrics,
-            slow_request: self.warning_unary_request_duration,
             election_timeout_ms: self.election_timeout_ms,
         }
     }

@@ -30,7 +30,7 @@ pub use member::leader_loss::LeaderLoss;
 pub use member::no_space_alarm::NoSpaceAlarm;
 pub use member::tree_feed::TreeUpdate;
 pub use member::value_reader::ValueReader;
-pub use metrics::{ConnectionMetrics, Metrics, WatchGauges, ZooKeeperMetrics};
+pub use metrics::{ConnectionMetrics, Latencies, Metrics, WatchGauges, ZooKeeperMetrics};
 pub use predecessor::{Forwarded, Predecessor};
 pub use requests::concurrency::HeldLock;
 pub use requests::reads::MAX_INLINE_READ;

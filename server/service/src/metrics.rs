@@ -1,7 +1,9 @@
 //! The metrics of the service. A front end exports them under its own names.
 
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use tenure_store::watch::Watches;
 use tenure_store::znodes::Tree;
 
@@ -12,6 +14,8 @@ pub struct Metrics {
     pub watches: WatchGauges,
     /// The number of successful lease renewals.
     pub renewals: Counter,
+    /// The number of leases that have expired while this member was the leader.
+    pub expired_leases: Counter,
     /// The number of range reads that were served without going through the log.
     pub local_ranges: Counter,
     /// The metrics of client connections.
@@ -58,6 +62,28 @@ pub struct ZooKeeperMetrics {
     pub responses: Counter,
     /// The number of connections that were closed because of their unsent watch events.
     pub slow_watchers: Counter,
+    /// The number of sessions that have expired while this member was the leader.
+    pub expired_sessions: Counter,
+    /// The latency of requests other than pings.
+    pub seconds: Latencies,
+    /// The number of failed requests, by the labels `call` and `code`.
+    pub errors: Family<[(&'static str, &'static str); 2], Counter>,
+}
+
+/// Histograms of request latency, in seconds.
+#[derive(Clone)]
+pub struct Latencies {
+    /// The latency of reads.
+    pub read: Histogram,
+    /// The latency of writes.
+    pub update: Histogram,
+}
+
+impl Default for Latencies {
+    fn default() -> Latencies {
+        let histogram = || Histogram::new(exponential_buckets(0.000_25, 2.0, 16));
+        Latencies { read: histogram(), update: histogram() }
+    }
 }
 
 impl ZooKeeperMetrics {

@@ -12,6 +12,7 @@ use tenure_store::{Command, Limits};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use crate::activity::{RecordOptions, Recorder};
 use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::connections::Connections;
 use crate::admission::fair_queue::{FairQueue, Policy};
@@ -38,7 +39,7 @@ use crate::service::{AuthReadiness, Service, Shared};
 use crate::tasks::auto_compaction::{self, AutoCompaction};
 use crate::tasks::memory_budget::{self, MemoryProbe, Shares};
 use crate::tasks::readiness::{self, OnPhase};
-use crate::tasks::{auth_ready, lost_values, root_user, scrub, secret};
+use crate::tasks::{auth_ready, endings, lost_values, root_user, scrub, secret};
 use crate::watch::dispatcher::Dispatcher;
 
 /// Maximum lease renewals in flight, not counting the first renewal of each keep-alive stream.
@@ -82,6 +83,10 @@ pub struct Options {
     pub watch_progress_notify_interval: Duration,
     /// The etcd cluster that the member follows during a migration.
     pub predecessor: Option<Arc<dyn Predecessor>>,
+    /// The duration above which a request is logged as slow.
+    pub slow_request: Duration,
+    /// The audit log, and the exporter of traces.
+    pub records: RecordOptions,
 }
 
 impl Default for Options {
@@ -103,6 +108,8 @@ impl Default for Options {
             root_password: None,
             watch_progress_notify_interval: Duration::from_mins(10),
             predecessor: None,
+            slow_request: Duration::from_millis(300),
+            records: RecordOptions::default(),
         }
     }
 }
@@ -122,7 +129,7 @@ impl Running {
     /// # Errors
     ///
     /// If a thread or the member cannot be started.
-    pub fn start(options: Options, recovered: Recovered<Kv>) -> Result<Running, StartError> {
+    pub fn start(mut options: Options, recovered: Recovered<Kv>) -> Result<Running, StartError> {
         let has_all_users = has_all_users(&recovered);
         let store = recovered.replica().store().clone();
         let host = recovered.host().clone();
@@ -142,12 +149,14 @@ impl Running {
         let (publish_lost_values, lost_values) = watch::channel(Arc::default());
         let state = PublishedState::default();
         let (tree_feed, tree_updates) = TreeFeed::new(metrics.zookeeper.clone());
+        let (publish_endings, ending_notices) = mpsc::unbounded_channel();
         let writes = WriteAdmission::new();
         let write_window = WriteWindow::new(&writes.0, options.election_timeout);
         let publisher = Publisher::new(
             state.clone(),
             slot,
             tree_feed,
+            publish_endings,
             publish_users,
             publish_lost_count,
             compaction_hashes.clone(),
@@ -181,10 +190,11 @@ impl Running {
             renewal_permits: FairQueue::new(renewal_policy),
             member,
             metrics,
+            recorder: Recorder::new(host.clone(), options.records.clone(), options.slow_request),
             passwords: Passwords::new(pool.clone(), options.bcrypt_cost),
             tokens: AcceptedTokens::new(options.auth_token_ttl),
-            jwt: options.jwt,
-            predecessor: options.predecessor,
+            jwt: options.jwt.take(),
+            predecessor: options.predecessor.take(),
             accept_tokens: options.accept_tokens,
             requires_auth: options.root_password.is_some(),
             users,
@@ -212,17 +222,9 @@ impl Running {
             alone_after,
             lost_count.clone(),
         ));
-        let scrub_interval = options.corrupt_check_interval;
-        tasks.spawn(scrub::run(service.clone(), report_fault.clone(), scrub_interval));
-        let budget_bytes = options.memory_budget_bytes;
-        let probe = options.memory_probe;
-        tasks.spawn(memory_budget::run(service.clone(), budget_bytes, probe, report_fault));
         tasks.spawn(lost_values::run(service.clone(), lost_count, publish_lost_values));
-        tasks.spawn(secret::run(service.clone()));
-        if let Some(password) = options.root_password {
-            tasks.spawn(root_user::run(service.clone(), password));
-        }
-        tasks.spawn(auto_compaction::run(service.clone(), options.auto_compaction));
+        tasks.spawn(endings::run(service.clone(), ending_notices));
+        spawn_maintenance(&mut tasks, &service, options, report_fault);
         Ok(Running { service, faults, tasks, stopping, tree_updates: Some(tree_updates) })
     }
 
@@ -266,6 +268,28 @@ impl Running {
     pub fn stop_clients(&self) {
         self.stopping.send_replace(true);
     }
+}
+
+/// Spawns the background tasks that need nothing from the event loop's publisher.
+fn spawn_maintenance(
+    tasks: &mut JoinSet<()>,
+    service: &Service,
+    options: Options,
+    report_fault: mpsc::UnboundedSender<String>,
+) {
+    tasks.spawn(scrub::run(service.clone(), report_fault.clone(), options.corrupt_check_interval));
+    let budget_bytes = options.memory_budget_bytes;
+    tasks.spawn(memory_budget::run(
+        service.clone(),
+        budget_bytes,
+        options.memory_probe,
+        report_fault,
+    ));
+    tasks.spawn(secret::run(service.clone()));
+    if let Some(password) = options.root_password {
+        tasks.spawn(root_user::run(service.clone(), password));
+    }
+    tasks.spawn(auto_compaction::run(service.clone(), options.auto_compaction));
 }
 
 fn detect_leader_loss(

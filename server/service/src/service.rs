@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tenure_kv::{Kv, KvReplica, Proposal, ReadPoint, Replica, Status, Written};
+use tenure_kv::{Kv, KvReplica, Owner, Proposal, ReadPoint, Replica, Status, Written};
 use tenure_replica::{Failure, Identity, MemberChange};
 use tenure_runtime::{Host, Leadership, Member};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
-    Access, Caller, CallerCommand, Command, HashKv, Limits, LostValue, Operation, Rejection,
-    SessionCommand, Snapshot, Users,
+    Access, Caller, CallerCommand, Command, HashKv, LeaseResponse, Limits, LostValue, Operation,
+    Rejection, Response, SessionCommand, Snapshot, Users,
 };
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Duration, timeout};
+use tokio::time::{Duration, Instant, timeout};
 
+use crate::activity::{Recorder, describe_change, note};
 use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::connections::Connections;
 use crate::admission::fair_queue::FairQueue;
@@ -65,6 +66,7 @@ pub(crate) struct Shared {
     /// permit.
     pub(crate) renewal_permits: FairQueue,
     pub(crate) metrics: Metrics,
+    pub(crate) recorder: Arc<Recorder>,
     pub(crate) pool: Arc<BlockingPool>,
     pub(crate) values: ValueReader,
     pub(crate) lost_values: watch::Receiver<Arc<[LostValue]>>,
@@ -175,6 +177,7 @@ impl Service {
     /// Checks the caller's permission for `access` against the users and roles in `state`. Fails
     /// with [`Error::Rejected`] if permission is denied.
     pub fn permit(&self, state: &Snapshot, access: Access<'_>) -> Result<(), Error> {
+        note(|record| record.revision = state.revision());
         Ok(state.permit(self.caller(), access)?)
     }
 
@@ -284,6 +287,8 @@ impl Service {
                 // Boxed, to keep the future of every other write small.
                 proposal = Box::pin(self.check_values(proposal)).await?;
             }
+            note(|record| record.admitted = Some(Instant::now()));
+            let session = renewed_session(&proposal.0);
             let permit = self.shared.write_window.time(permit);
             let written =
                 self.shared.member.propose_guarded(proposal, Some(Box::new(permit))).await;
@@ -294,8 +299,30 @@ impl Service {
                 // Boxed, to keep the future of every other write small.
                 self.shared.no_space.raise(&Box::pin(self.status()).await?);
             }
-            respond(written.map_err(|failure| self.failed(failure))?)
+            let written = written.map_err(|failure| self.failed(failure))?;
+            self.note_written(&written, session);
+            respond(written)
         }
+    }
+
+    /// Notes the result of a write in the request's record, and the client of a lease that the
+    /// write has granted, or has renewed as its `session`.
+    fn note_written(&self, written: &Written, session: Option<i64>) {
+        let lease = match written.result {
+            Ok(Response::Leases(LeaseResponse::Granted { id, .. })) => Some(id),
+            _ => None,
+        };
+        note(|record| {
+            record.executed = Some(Instant::now());
+            record.on_written(written);
+            for id in lease.into_iter().chain(session.filter(|_| written.result.is_ok())) {
+                self.recorder().set_holder(
+                    Owner::Lease(id),
+                    record.origin.clone(),
+                    written.time_us,
+                );
+            }
+        });
     }
 
     /// Validates a command, and wraps it with its session and caller. Returns the proposal, and the
@@ -306,6 +333,13 @@ impl Service {
         size_bytes: usize,
         serial: Option<Serial>,
     ) -> Result<(Proposal, usize), Error> {
+        note(|record| {
+            record.describe(&command);
+            record.received = Some(Instant::now());
+            // A read for the authentication may have come first.
+            record.admitted = None;
+            record.executed = None;
+        });
         let cost = write_admission::cost(&command, size_bytes);
         if let Some(Serial { session, serial }) = serial {
             command =
@@ -353,8 +387,13 @@ impl Service {
     /// [`Error::Failed`] if the read cannot be confirmed, for example without a leader, and
     /// [`Error::Overloaded`] if too many requests are pending.
     pub async fn read(&self) -> Result<ReadPoint, Error> {
+        note(|record| {
+            record.admitted = Some(*record.received.get_or_insert_with(Instant::now));
+        });
         self.require_leader().await?;
-        self.shared.reads.read(&self.shared.member).await.map_err(|failure| self.failed(failure))
+        let read = self.shared.reads.read(&self.shared.member).await;
+        note(|record| record.executed = Some(Instant::now()));
+        read.map_err(|failure| self.failed(failure))
     }
 
     /// Performs a serializable read: returns this member's current state and term. The state may be
@@ -413,6 +452,7 @@ impl Service {
     /// [`Error::ChangeRefused`] if the leader rejects the change, and [`Error::Failed`] if the
     /// request fails.
     pub async fn change_members(&self, change: MemberChange, force: bool) -> Result<(), Error> {
+        note(|record| record.detail = describe_change(&change));
         self.require_leader().await?;
         Ok(self
             .shared
@@ -540,8 +580,18 @@ impl Service {
         &self.shared.no_space
     }
 
+    /// The recorder, with which a front end begins the record of each request.
+    pub fn recorder(&self) -> &Arc<Recorder> {
+        &self.shared.recorder
+    }
+
     /// The service's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics
     }
+}
+
+/// Returns the lease that an exactly-once write renews.
+fn renewed_session(command: &Command) -> Option<i64> {
+    if let Command::Sessions(once) = command.without_caller() { Some(once.session) } else { None }
 }

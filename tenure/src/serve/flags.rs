@@ -363,6 +363,7 @@ impl ServeArguments {
             grpc_keepalive_timeout: self.grpc_keepalive_timeout,
             watch_progress_notify_interval: self.watch_progress_notify_interval,
             extensive_metrics: self.metrics == "extensive",
+            records: tenure_server::activity::RecordOptions::default(),
             warning_unary_request_duration: match self.warning_unary_request_duration {
                 Duration::ZERO => DEFAULT_SLOW_REQUEST,
                 duration => duration,

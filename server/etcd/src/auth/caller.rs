@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use tenure_kv::ReadPoint;
-use tenure_service::{Error, Service};
+use tenure_service::{Error, Service, activity};
 use tenure_store::{Caller, Proof, Rejection, Users};
 use tonic::{Request, Status};
 
@@ -66,6 +66,13 @@ impl Credentials {
     }
 }
 
+/// Notes the caller in the record of the current request.
+pub(crate) fn note_user(caller: Option<&Caller>) {
+    if let Some(Caller::User { name, .. }) = caller {
+        activity::note(|record| record.origin.set_user(name));
+    }
+}
+
 fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
     const TOKEN: HeaderName = HeaderName::from_static("token");
     headers.get(TOKEN).or_else(|| headers.get(header::AUTHORIZATION))
@@ -109,6 +116,7 @@ pub(crate) async fn identify(
             Err(error) if name == WATCH && error == Error::INVALID_TOKEN => None,
             caller => caller.map_err(to_status)?,
         };
+        note_user(caller.as_ref());
         // An anonymous call is rejected before its request is read. Watches are the exception:
         // their stream opens, and each watch is then cancelled.
         let is_left_to_handler = rule == Rule::Request && (caller.is_some() || name == WATCH);

@@ -10,6 +10,7 @@ pub(crate) mod errors;
 pub(crate) mod key_value;
 pub(crate) mod request;
 pub(crate) mod response;
+mod result;
 
 pub(crate) use chunked_encoder::{Chunks, EncodeError, ReadValue};
 pub(crate) use errors::{
@@ -17,3 +18,4 @@ pub(crate) use errors::{
 };
 pub(crate) use request::{IntoStore, check_range_stream};
 pub(crate) use response::{Responder, key_value, permission};
+pub(crate) use result::set_error;

@@ -10,9 +10,12 @@ use rustix::process::{Resource, getrlimit};
 use serde_json::{Map, Value, json};
 use tenure_raft::NodeId;
 use tenure_replica::{Lag, ReplicaStatus};
+use tenure_service::activity::{Class, Origin};
+use tokio::time::Instant;
 use tracing::Level;
 
 use crate::auth::{Credentials, identify};
+use crate::convert::set_error;
 use crate::handle::Handle;
 use crate::http::endpoints::{NOSNIFF, not_allowed};
 use crate::http::gateway;
@@ -83,22 +86,30 @@ fn raft_status(ReplicaStatus { raft, lags, .. }: &ReplicaStatus) -> Value {
 
 async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -> Response {
     let (head, body) = request.into_parts();
+    let origin = head.extensions.get::<Origin>().expect("the router adds it").clone();
+    let class = Class::Admin("served an administrative call");
+    let mut recording =
+        handle.service.recorder().begin(origin, "SetLogLevel", class, Instant::now());
     let body = tokio::time::timeout(
         tenure_service::admission::stall_timeout::MAX_STALL,
         to_bytes(body, MAX_BODY_BYTES),
     )
     .await;
     // This path is not in the table of methods, so it requires `root`.
-    if let Err(status) =
-        identify(&handle.service, LOG_LEVEL, &Credentials::new(&head.headers, None)).await
-    {
+    let credentials = Credentials::new(&head.headers, None);
+    if let Err(status) = recording.scope(identify(&handle.service, LOG_LEVEL, &credentials)).await {
+        set_error(&mut recording, &status);
         return gateway::failed(&status).into_response();
     }
     let Some(level) = body.ok().and_then(Result::ok).and_then(|body| level_in(&body)) else {
+        recording.result = "InvalidArgument";
         let text = "expected {\"Level\": LEVEL}, with trace, debug, info, warn or error\n";
         return (StatusCode::BAD_REQUEST, [NOSNIFF], text).into_response();
     };
     tracing::warn!(to = %level, "changed log level");
+    recording.detail = format!("level {level}");
+    recording.succeed();
+    drop(recording);
     on_log_level(level);
     StatusCode::NO_CONTENT.into_response()
 }

@@ -2,25 +2,25 @@
 //! grpc-go's servers use. etcd's alerts depend on these metrics, and its dashboard computes the
 //! open streams as the calls started minus the calls handled.
 
-use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use axum::http::{HeaderMap, Response};
 use bytes::Bytes;
+use hashbrown::HashMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use prost_reflect::MethodDescriptor;
-use tenure_net::LogThrottle;
+use tenure_service::activity::{Class, Origin, Recorder, Recording, Verdict, note};
 use tokio::time::Instant;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::{Code, Status};
 
+use crate::convert::set_error;
 use crate::grpc::compat::DESCRIPTORS;
 use crate::grpc::framing::Messages;
 use crate::methods::{self, Kind};
@@ -37,7 +37,8 @@ pub(crate) struct CallMetrics(HashMap<String, Arc<Method>>);
 /// The metrics of one method. The common counters are resolved in advance, so that a successful
 /// call needs no lookup by labels.
 struct Method {
-    path: String,
+    path: &'static str,
+    class: Class,
     labels: Labels,
     started: Counter,
     succeeded: Counter,
@@ -45,9 +46,8 @@ struct Method {
     received: Traffic,
     sent: Traffic,
     seconds: Option<Histogram>,
-    /// The duration above which a call is logged as slow.
-    slow: Duration,
-    slow_calls: Mutex<LogThrottle>,
+    /// Whether a call is a stream, or waits for other clients.
+    may_last: bool,
 }
 
 /// The message and byte counters for one direction: received or sent.
@@ -58,11 +58,7 @@ struct Traffic {
 
 impl CallMetrics {
     /// Registers counters for each method of the API, and histograms if the calls `are_timed`.
-    pub(super) fn register(
-        registry: &mut Registry,
-        are_timed: bool,
-        slow: Duration,
-    ) -> CallMetrics {
+    pub(super) fn register(registry: &mut Registry, are_timed: bool) -> CallMetrics {
         let started = Counters::default();
         let handled = Counters::default();
         let received = Counters::default();
@@ -78,12 +74,12 @@ impl CallMetrics {
                 ("grpc_service", service),
                 ("grpc_type", kind(&method).to_owned()),
             ];
-            let may_last =
-                method.is_server_streaming() || methods::Method::at(&path).kind == Kind::Waiting;
+            let row = methods::Method::at(&path);
             let metrics = Method {
-                path: path.clone(),
+                path: row.path,
+                class: row.class(),
                 started: started.get_or_create_owned(&labels),
-                succeeded: handled.get_or_create_owned(&with_code(&labels, Code::Ok)),
+                succeeded: handled.get_or_create_owned(&with_code(&labels, "OK")),
                 handled: handled.clone(),
                 received: Traffic {
                     messages: received.get_or_create_owned(&labels),
@@ -94,8 +90,7 @@ impl CallMetrics {
                     bytes: sent_bytes.clone(),
                 },
                 seconds: are_timed.then(|| seconds.get_or_create_owned(&labels)),
-                slow: if may_last { Duration::MAX } else { slow },
-                slow_calls: Mutex::default(),
+                may_last: method.is_server_streaming() || row.kind == Kind::Waiting,
                 labels,
             };
             (path, Arc::new(metrics))
@@ -123,10 +118,17 @@ impl CallMetrics {
 
     /// Counts the start of a call, and returns a guard that counts its end. Returns `None` for an
     /// unknown method.
-    pub(crate) fn begin(&self, path: &str) -> Option<Call> {
+    pub(crate) fn begin(
+        &self,
+        path: &str,
+        recorder: &Arc<Recorder>,
+        origin: Origin,
+    ) -> Option<Call> {
         let method = self.0.get(path)?.clone();
         method.started.inc();
-        Some(Call { method, began: Instant::now(), code: Code::Cancelled })
+        let mut recording = recorder.begin(origin, method.path, method.class, Instant::now());
+        recording.may_last = method.may_last;
+        Some(Call { method, recording })
     }
 }
 
@@ -134,16 +136,18 @@ impl CallMetrics {
 /// counts as cancelled by its client.
 pub(crate) struct Call {
     method: Arc<Method>,
-    began: Instant,
-    code: Code,
+    pub(crate) recording: Recording,
 }
 
 impl Call {
     /// Records the gRPC status in `headers`, if there is one. It is in a response's trailers, or in
     /// its headers if the call fails at once.
     fn look_for_status(&mut self, headers: &HeaderMap) {
-        if let Some(code) = headers.get(Status::GRPC_STATUS) {
-            self.code = Code::from_bytes(code.as_bytes());
+        let Some(code) = headers.get(Status::GRPC_STATUS) else { return };
+        if code == "0" {
+            self.recording.succeed();
+        } else if let Some(status) = Status::from_header_map(headers) {
+            set_error(&mut self.recording, &status);
         }
     }
 
@@ -158,20 +162,14 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let method = &self.method;
-        let took = self.began.elapsed();
-        match self.code {
-            Code::Ok => method.succeeded.inc(),
-            code => method.handled.get_or_create(&with_code(&method.labels, code)).inc(),
-        };
-        if let Some(seconds) = &method.seconds {
-            seconds.observe(took.as_secs_f64());
+        let Call { method, recording } = self;
+        if recording.verdict == Verdict::Succeeded {
+            method.succeeded.inc();
+        } else {
+            method.handled.get_or_create(&with_code(&method.labels, recording.result)).inc();
         }
-        if took > method.slow
-            && let Some(times) =
-                method.slow_calls.lock().unwrap_or_else(PoisonError::into_inner).record()
-        {
-            tracing::warn!(call = method.path, ?took, code = ?self.code, times, "request stats");
+        if let Some(seconds) = &method.seconds {
+            seconds.observe(recording.began.elapsed().as_secs_f64());
         }
     }
 }
@@ -196,21 +194,25 @@ impl<B> Metered<B> {
     }
 
     fn count(&mut self, frame: &Result<Frame<Bytes>, Status>) {
+        let bytes = frame.as_ref().ok().and_then(Frame::data_ref).map_or(0, Bytes::len) as u64;
         let traffic = match &mut self.side {
             Side::Request(None) => return,
-            Side::Request(Some(method)) => &method.received,
+            Side::Request(Some(method)) => {
+                note(|record| record.request_bytes += bytes);
+                &method.received
+            }
             Side::Response(call) => {
                 match frame.as_ref().map(Frame::trailers_ref) {
                     Ok(Some(trailers)) => call.look_for_status(trailers),
-                    Ok(None) => {}
-                    Err(status) => call.code = status.code(),
+                    Ok(None) => call.recording.on_sent(bytes),
+                    Err(status) => set_error(&mut call.recording, status),
                 }
                 &call.method.sent
             }
         };
         if let Ok(Some(data)) = frame.as_ref().map(Frame::data_ref) {
             traffic.messages.inc_by(self.messages.begun_in(data));
-            traffic.bytes.inc_by(data.len() as u64);
+            traffic.bytes.inc_by(bytes);
         }
     }
 }
@@ -246,14 +248,9 @@ fn kind(method: &MethodDescriptor) -> &'static str {
     }
 }
 
-/// Returns `labels` with the label `grpc_code` added. The code is spelled as in Go.
-fn with_code(labels: &Labels, code: Code) -> Labels {
-    let name = match code {
-        Code::Ok => "OK".to_owned(),
-        Code::Cancelled => "Canceled".to_owned(),
-        code => format!("{code:?}"),
-    };
+/// Returns `labels` with the label `grpc_code` added.
+fn with_code(labels: &Labels, code: &str) -> Labels {
     let mut labels = labels.clone();
-    labels.insert(0, ("grpc_code", name));
+    labels.insert(0, ("grpc_code", code.to_owned()));
     labels
 }

@@ -18,7 +18,7 @@ use tenure_runtime::metrics::Metrics as MemberMetrics;
 use tenure_service::Service;
 
 use self::calls::CallMetrics;
-pub(crate) use self::calls::Metered;
+pub(crate) use self::calls::{Call as MeteredCall, Metered};
 pub(crate) use self::exposition::CONTENT_TYPE;
 pub(crate) use self::gauges::ScrapeInput;
 use self::process::ProcessMetrics;
@@ -44,15 +44,12 @@ impl Metrics {
         let mut all = Metrics {
             volumes: (!service.host().is_simulated())
                 .then(|| Volumes::new(options.data_dir.clone(), options.log_dir.clone())),
-            calls: CallMetrics::register(
-                &mut registry,
-                options.extensive_metrics,
-                options.slow_request,
-            ),
+            calls: CallMetrics::register(&mut registry, options.extensive_metrics),
             registry,
             service: service.metrics().clone(),
         };
         all.register(member);
+        all.register_activity(service);
         all.register_cluster(member.clone());
         Arc::new(all)
     }
@@ -156,6 +153,39 @@ impl Metrics {
         ] {
             self.registry.register(name, help, histogram.clone());
         }
+    }
+
+    fn register_activity(&mut self, service: &Service) {
+        let tenure_service::Metrics { expired_leases, zookeeper, .. } = self.service.clone();
+        let audit = service.recorder().options().audit.as_ref();
+        let registry = &mut self.registry;
+        registry.register(
+            "etcd_debugging_server_lease_expired",
+            "Expired leases (leader only)",
+            expired_leases,
+        );
+        registry.register(
+            "tenure_audit_lost_lines",
+            "Lines that could not be written to the audit log",
+            audit.map(|log| log.lost_lines.clone()).unwrap_or_default(),
+        );
+        let registry = registry.sub_registry_with_prefix("tenure_zookeeper");
+        registry.register(
+            "expired_sessions",
+            "Expired ZooKeeper sessions (leader only)",
+            zookeeper.expired_sessions,
+        );
+        registry.register("errors", "Failed requests at the ZooKeeper port", zookeeper.errors);
+        registry.register(
+            "read_duration_seconds",
+            "Latency of reads at the ZooKeeper port",
+            zookeeper.seconds.read,
+        );
+        registry.register(
+            "update_duration_seconds",
+            "Latency of writes at the ZooKeeper port",
+            zookeeper.seconds.update,
+        );
     }
 
     fn register_cluster(&mut self, MemberMetrics { elections, peers, archive, .. }: MemberMetrics) {

@@ -26,7 +26,7 @@ use tonic_prost::ProstCodec;
 use crate::auth::{Credentials, identify};
 use crate::grpc::compat::ENCODING;
 use crate::handle::Handle;
-use crate::methods::with_table;
+use crate::methods::{KEEP_ALIVE, with_table};
 use crate::services::auth::AuthService;
 use crate::services::cluster::ClusterService;
 use crate::services::election::ElectionService;
@@ -34,9 +34,6 @@ use crate::services::kv::KvService;
 use crate::services::lease::LeaseService;
 use crate::services::lock::LockService;
 use crate::services::maintenance::MaintenanceService;
-
-/// The path of `LeaseKeepAlive`, the only method in `Handlers` that takes a stream of requests.
-pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// The implementations of all gRPC services except Watch and Health.
 pub(crate) struct Handlers {

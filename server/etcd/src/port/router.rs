@@ -5,6 +5,7 @@
 //! small read.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use axum::http::{Request, Response};
 use hyper::body::Incoming;
 use tenure_net::ConnectionSlot;
 use tenure_net::tls::Stream;
+use tenure_service::activity::{Origin, Protocol};
 use tenure_service::admission::memory_budget::{Client, Reservation};
 use tenure_store::Caller;
 use tokio::sync::watch;
@@ -24,7 +26,7 @@ use tonic::server::NamedService;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
-use crate::auth::{CommonName, Credentials, identify, is_anybody};
+use crate::auth::{CommonName, Credentials, identify, is_anybody, note_user};
 use crate::convert::to_status;
 use crate::grpc::cancellation::Cancellation;
 use crate::grpc::chunked_body;
@@ -40,11 +42,11 @@ use crate::http::endpoints;
 use crate::http::gateway::websocket::{self, Post, Upgrade};
 use crate::http::gateway::{self, Input};
 use crate::http::health;
-use crate::methods::{WATCH, is_leader_stream};
-use crate::metrics::Metered;
+use crate::methods::{KEEP_ALIVE, WATCH, is_leader_stream};
+use crate::metrics::{Metered, MeteredCall};
 use crate::options::Options;
 use crate::port::draining::Refusal;
-use crate::port::handlers::{Handlers, KEEP_ALIVE};
+use crate::port::handlers::Handlers;
 use crate::services::auth::AuthService;
 use crate::services::cluster::ClusterService;
 use crate::services::election::ElectionService;
@@ -141,7 +143,7 @@ impl Services {
         common_name: Option<Arc<str>>,
         request: Request<Input>,
     ) -> Call {
-        let counted = self.handle.metrics.calls.begin(request.uri().path());
+        let mut counted = self.begin_record(reserved.client(), &request);
         let cancellation = Cancellation::new(
             request.headers(),
             is_leader_stream(request.uri().path()),
@@ -155,11 +157,14 @@ impl Services {
         if let Some(name) = &common_name {
             request.extensions_mut().insert(CommonName(name.clone()));
         }
-        let call = if is_anybody(&self.handle.service, request.headers()) {
+        let mut call = if is_anybody(&self.handle.service, request.headers()) {
             if common_name.is_some()
                 && let Some(user) =
                     Credentials::new(request.headers(), common_name).certificate_user()
             {
+                if let Some(counted) = &mut counted {
+                    counted.recording.enter(|| note_user(Some(&user)));
+                }
                 request.extensions_mut().insert(Arc::new(user));
             }
             self.call(service, request)
@@ -168,19 +173,40 @@ impl Services {
         };
         Box::pin(async move {
             let reply = async {
-                let Ok(response) = call.await;
+                let recorded = poll_fn(|context| match &mut counted {
+                    Some(counted) => counted.recording.enter(|| call.as_mut().poll(context)),
+                    None => call.as_mut().poll(context),
+                });
+                let Ok(response) = recorded.await;
                 chunked_body::unfold(response)
             };
             let response = match cancellation {
                 Ok(None) => reply.await,
                 Ok(Some(cancellation)) => cancellation.apply(reply).await,
-                Err(status) => status.into_http(),
+                Err(status) => {
+                    drop(reply);
+                    status.into_http()
+                }
             };
             Ok(match counted {
                 Some(call) => call.respond(response),
                 None => response,
             })
         })
+    }
+
+    /// Begins the metrics and the record of a call. Health checks and unknown methods have neither.
+    fn begin_record(&self, client: &Client, request: &Request<Input>) -> Option<MeteredCall> {
+        let protocol =
+            if let Input::Grpc(_) = request.body() { Protocol::Grpc } else { Protocol::Http };
+        let origin = Origin::new(client.address(), protocol);
+        let recorder = self.handle.service.recorder();
+        let mut call = self.handle.metrics.calls.begin(request.uri().path(), recorder, origin)?;
+        if recorder.options().tracer.is_some() {
+            let header = request.headers().get("traceparent");
+            call.recording.trace_parent = header.and_then(|it| it.to_str().ok()).map(Into::into);
+        }
+        Some(call)
     }
 
     async fn call_as_user(
@@ -379,7 +405,7 @@ impl ConnectionServices {
 
     /// Responds to a request that is not a gRPC call: one for the JSON gateway or for an HTTP
     /// endpoint.
-    fn serve_http(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
+    fn serve_http(&self, reserved: Arc<Reservation>, mut request: Request<Incoming>) -> Call {
         let services = self.services.clone();
         if services.enable_grpc_gateway && gateway::is_for(request.uri().path()) {
             if websocket::is_requested(&request) {
@@ -390,6 +416,7 @@ impl ConnectionServices {
                 Ok(services.serve_json(reserved, request.map(Body::new)).await)
             });
         }
+        request.extensions_mut().insert(Origin::new(self.client.address(), Protocol::Http));
         let reply = services.endpoints.clone().call(request);
         Box::pin(async { Ok(reply.await?.map(Body::new)) })
     }

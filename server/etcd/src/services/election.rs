@@ -5,6 +5,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::v3electionpb as pb;
 use tenure_kv::{ReadPoint, lock};
 use tenure_service::HeldLock;
+use tenure_service::activity::note;
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{KeyValue, PutRequest, RequestOp, Snapshot};
 use tokio::sync::mpsc;
@@ -67,6 +68,7 @@ impl ElectionService {
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<pb::LeaderResponse>, Status> {
         self.handle.admit(&request)?;
+        note(|record| record.key = request.get_ref().name.clone());
         let ReadPoint { state, raft_term, .. } = self.handle.read().await?;
         let leader =
             holder(&self.handle.for_request(&request), &state, &request.get_ref().name).await?;
@@ -83,6 +85,7 @@ impl ElectionService {
         self.handle.admit(&request)?;
         let handle = self.handle.for_request(&request);
         let name = request.into_inner().name;
+        note(|record| record.key = name.clone());
         let (responses, stream) = mpsc::channel(MAX_RESPONSES);
         let first = self.handle.read().await?.state;
         let observer = Observer { handle, name, responses };

@@ -6,6 +6,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_kv::ReadPoint;
 use tenure_service::MAX_INLINE_READ;
+use tenure_service::activity::{Class, note};
 use tenure_service::admission::fair_queue::Permit;
 use tenure_store::{
     Access, HasValues, RangeRequest, Rejection, Selection, Snapshot, SortTarget, TxnRequest,
@@ -101,6 +102,7 @@ impl KvService {
         let request = request.into_inner();
         let is_serializable = request.serializable;
         let request = request.into_store();
+        note(|record| record.set_range(&request.key, &request.range_end));
         tenure_store::check_range(&request).map_err(rejected)?;
         let (state, responder) = service.state(is_serializable, access(&request)).await?;
         self.handle.service.metrics().local_ranges.inc();
@@ -123,6 +125,7 @@ impl KvService {
         let request = request.into_inner();
         let is_serializable = request.serializable;
         let request = request.into_store();
+        note(|record| record.set_range(&request.key, &request.range_end));
         check_range_stream(&request)?;
         let max_chunk_bytes = self.handle.service.max_request_bytes();
         let pool = self.handle.service.pool();
@@ -221,6 +224,10 @@ impl KvService {
 impl KvService {
     /// Executes a read-only transaction, which does not go through the log.
     async fn read_txn(&self, request: TxnRequest) -> Result<Response<pb::TxnResponse>, Status> {
+        note(|record| {
+            record.class = Class::Read;
+            record.describe_txn(&request);
+        });
         tenure_store::check_txn(&request, self.handle.service.limits()).map_err(rejected)?;
         let is_serializable = request.is_serializable();
         let (state, responder) = self.state(is_serializable, Access::Txn(&request)).await?;

@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
-use tenure_kv::{KeptAlive, ReadPoint};
+use tenure_kv::{KeptAlive, Owner, ReadPoint};
 use tenure_replica::Failure;
+use tenure_service::activity::{Class, Origin, current_origin, note};
 use tenure_service::admission::memory_budget;
 use tenure_store::{Access, LeaseCommand, Snapshot};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -18,6 +20,7 @@ use crate::auth::Credentials;
 use crate::convert::to_status;
 use crate::grpc::session;
 use crate::handle::Handle;
+use crate::methods::KEEP_ALIVE;
 use crate::services::lists;
 
 /// Maximum number of renewals in flight on one stream. The renewals of a client with many leases
@@ -70,6 +73,7 @@ impl LeaseService {
         let renewing = KeepAliveStream {
             handle: self.handle.clone(),
             credentials: Credentials::from_request(&request),
+            origin: current_origin(),
             in_flight: VecDeque::new(),
         };
         memory_budget::spawn(renewing.run(request.into_inner(), responses));
@@ -84,6 +88,7 @@ impl LeaseService {
         let caller = self.handle.for_request(&request);
         let handle = self.handle.clone();
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
+        note(|record| record.owner = Some(Owner::Lease(id)));
         let access = if keys { Access::KeysOfLease(id) } else { Access::AnyUser };
         let is_long =
             |state: &Snapshot| keys && lists::are_long(state.leased_keys(id).map(Bytes::len));
@@ -129,7 +134,15 @@ impl LeaseService {
 struct KeepAliveStream {
     handle: Handle,
     credentials: Credentials,
-    in_flight: VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
+    origin: Origin,
+    in_flight: VecDeque<(Renewal, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
+}
+
+/// A request on a keep-alive stream.
+#[derive(Clone, Copy)]
+struct Renewal {
+    id: i64,
+    began: Instant,
 }
 
 type Responses = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
@@ -163,24 +176,45 @@ impl KeepAliveStream {
                 request = requests.message(), if asks_for_more && has_capacity => {
                     match request? {
                         Some(pb::LeaseKeepAliveRequest { id }) => {
+                            let request = Renewal { id, began: Instant::now() };
                             self.permit(id).await?;
                             let renewal =
                                 self.handle.service.keep_alive(id, !self.in_flight.is_empty());
-                            self.in_flight.push_back((id, renewal.await.map_err(to_status)?));
+                            self.in_flight.push_back((request, renewal.await.map_err(to_status)?));
                         }
                         None => asks_for_more = false,
                     }
                 }
-                Some((id, outcome)) = next(&mut self.in_flight) => {
-                    let KeptAlive { ttl_s, revision, .. } =
-                        outcome.map_err(|failure| to_status(failure.into()))?;
-                    let header = Some(self.handle.responder_now().header(revision));
-                    let response = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };
-                    send(responses, response).await?;
+                Some((renewal, outcome)) = next(&mut self.in_flight) => {
+                    let kept = outcome.map_err(|failure| to_status(failure.into()))?;
+                    send(responses, self.on_renewed(renewal, kept)).await?;
                 }
             }
         }
         Ok(())
+    }
+
+    /// Records a renewal, and returns its response. A failed renewal ends the stream, and so
+    /// appears in the record of the stream.
+    fn on_renewed(
+        &self,
+        Renewal { id, began }: Renewal,
+        kept: KeptAlive,
+    ) -> pb::LeaseKeepAliveResponse {
+        let recorder = self.handle.service.recorder();
+        let mut recording = recorder.begin(self.origin.clone(), KEEP_ALIVE, Class::Upkeep, began);
+        recording.owner = Some(Owner::Lease(id));
+        recording.revision = kept.revision;
+        recording.received = Some(began);
+        recording.admitted = Some(began);
+        if kept.ttl_s > 0 {
+            recording.succeed();
+            recorder.set_holder(Owner::Lease(id), self.origin.clone(), kept.time_us);
+        } else {
+            recording.result = "NotFound";
+        }
+        let header = Some(self.handle.responder_now().header(kept.revision));
+        pb::LeaseKeepAliveResponse { header, id, ttl: kept.ttl_s }
     }
 
     /// Checks that the caller may renew `lease`. As in etcd, each renewal is authorized on its own:
@@ -207,11 +241,11 @@ async fn send(responses: &Responses, response: pb::LeaseKeepAliveResponse) -> Re
 
 /// Waits for the outcome of the oldest renewal in flight, and removes that renewal from the queue.
 async fn next(
-    in_flight: &mut VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
-) -> Option<(i64, Result<KeptAlive, Failure>)> {
-    let (id, response) = in_flight.front_mut()?;
+    in_flight: &mut VecDeque<(Renewal, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
+) -> Option<(Renewal, Result<KeptAlive, Failure>)> {
+    let (renewal, response) = in_flight.front_mut()?;
     // A member that stops drops the sender. Whether the lease was renewed is then unknown.
-    let outcome = (*id, response.await.unwrap_or(Err(Failure::TimedOut)));
+    let outcome = (*renewal, response.await.unwrap_or(Err(Failure::TimedOut)));
     in_flight.pop_front();
     Some(outcome)
 }

@@ -6,6 +6,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_raft::{NodeId, TransferError};
 use tenure_runtime::TransferFailure;
+use tenure_service::activity::{Class, note};
 use tenure_store::Access;
 use tonic::{Request, Response, Status};
 
@@ -138,6 +139,7 @@ impl MaintenanceService {
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
         self.handle.admit(&request)?;
+        note(|record| record.detail = format!("member {:x}", request.get_ref().target_id));
         let mut leadership = self.handle.service.leadership().clone();
         if !leadership.borrow().is_leader {
             return Err(ApiError::NotLeader.into());
@@ -168,6 +170,14 @@ impl MaintenanceService {
         &self,
         request: Request<pb::AlarmRequest>,
     ) -> Result<Response<pb::AlarmResponse>, Status> {
+        let action = request.get_ref().action();
+        if action != pb::alarm_request::AlarmAction::Get {
+            note(|record| {
+                record.class = Class::Admin("changed an alarm");
+                record.detail =
+                    format!("{} {}", action.as_str_name(), request.get_ref().alarm().as_str_name());
+            });
+        }
         self.handle.admit(&request)?;
         Ok(Response::new(
             alarms::alarm(&self.handle.for_request(&request), request.get_ref()).await?,
@@ -201,6 +211,7 @@ impl MaintenanceService {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
+        note(|record| record.detail = request.get_ref().action().as_str_name().into());
         self.handle.admit(&request)?;
         Ok(Response::new(downgrade(&self.handle.for_request(&request), request.get_ref()).await?))
     }

@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::activity::Address;
 use crate::error::{Error, Limit};
 
 /// Upper bound on the memory budget that all clients share. The first [`FREE_BYTES`] of each
@@ -141,6 +142,7 @@ struct Connected {
 pub struct Client {
     all: Arc<MemoryBudget>,
     origin: ClientId,
+    address: Address,
     free_bytes: usize,
     reserved_bytes: AtomicUsize,
     evicted: Notify,
@@ -206,7 +208,7 @@ impl MemoryBudget {
     where
         F: Future<Output = ()>,
     {
-        let connection = self.connect(remote.host());
+        let connection = self.connect_from(remote.host(), remote.into());
         let client = connection.0.clone();
         tokio::select! {
             () = serve(client.clone()) => false,
@@ -221,12 +223,17 @@ impl MemoryBudget {
     }
 
     fn connect(self: &Arc<Self>, host: Option<IpAddr>) -> Connection {
+        self.connect_from(host, host.map_or(Address::Local, Address::Host))
+    }
+
+    fn connect_from(self: &Arc<Self>, host: Option<IpAddr>, address: Address) -> Connection {
         let mut connected = self.lock();
         connected.last_number += 1;
         let number = connected.last_number;
         let client = Arc::new(Client {
             all: self.clone(),
             origin: ClientId { host, connection: number },
+            address,
             free_bytes: if connected.clients.len() < MAX_FREE { FREE_BYTES } else { 0 },
             reserved_bytes: 0.into(),
             evicted: Notify::new(),
@@ -301,6 +308,11 @@ impl Client {
     /// requests are attributed.
     pub fn serve<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
         CURRENT_CLIENT.sync_scope(self.clone(), work)
+    }
+
+    /// The client's address.
+    pub fn address(&self) -> Address {
+        self.address
     }
 
     /// The number of bytes that are reserved for this client.

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use tenure_kv::{Compacted, Kv, KvReplica, Replica, ValueStatus};
+use tenure_kv::{Compacted, Ending, Kv, KvReplica, Replica, ValueStatus};
 use tenure_runtime::unstable::{Dropper, Notice, Observer};
 use tenure_store::znodes::Outcome;
 use tenure_store::{Store, Users};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::write_window::DelayReporter;
@@ -22,6 +22,7 @@ pub(crate) struct Publisher {
     state: PublishedState,
     changes: ChangesSlot,
     tree: TreeFeed,
+    endings: mpsc::UnboundedSender<Notice>,
     users: watch::Sender<Users>,
     /// Publishes the number of lost values: values that this member cannot read, and that no other
     /// member has supplied in time.
@@ -60,6 +61,9 @@ impl Observer<Kv> for Publisher {
     fn on_notice(&mut self, notice: Notice, dropper: &Dropper) {
         if notice.get::<Outcome>().is_some() {
             return self.tree.push(notice);
+        }
+        if notice.get::<Vec<Ending>>().is_some() {
+            return drop(self.endings.send(notice));
         }
         let Some(Compacted { before, revision, is_replay }) = notice.get() else { return };
         if let Some(surplus) = self.changes.keep(before.history()) {
@@ -102,6 +106,7 @@ impl Publisher {
         state: PublishedState,
         changes: ChangesSlot,
         tree: TreeFeed,
+        endings: mpsc::UnboundedSender<Notice>,
         users: watch::Sender<Users>,
         lost_values: watch::Sender<usize>,
         compaction_hashes: Arc<CompactionHashes>,
@@ -112,6 +117,7 @@ impl Publisher {
             state,
             changes,
             tree,
+            endings,
             users,
             lost_values,
             compaction_hashes,

@@ -8,6 +8,7 @@ use tenure_replica::Failure;
 use tenure_store::{Caller, UserCommand, Users};
 use tokio::time::timeout;
 
+use crate::activity::note;
 use crate::auth::authenticate::{Identified, Presented, authenticate};
 use crate::auth::tokens::{Timestamp, Token, secret_of};
 use crate::error::{AuthError, Error};
@@ -67,6 +68,7 @@ impl Service {
         name: String,
         password: String,
     ) -> Result<Executed<String>, Error> {
+        note(|record| record.origin.set_user(&name));
         let state = self.read().await?.state;
         if !state.users().is_enabled() {
             return Err(AuthError::NotEnabled.into());

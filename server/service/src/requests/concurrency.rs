@@ -6,6 +6,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tenure_kv::Owner;
 use tenure_kv::lock::{self, Claim, Step};
 use tenure_replica::Failure;
 use tenure_store::watch::{WatchBody, WatchFilter, WatchRequest};
@@ -15,6 +16,7 @@ use tenure_store::{
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::activity::{KeyWrite, Recording, current_origin, note};
 use crate::admission::memory_budget::{self, Reservation};
 use crate::error::Error;
 use crate::service::{Executed, Service};
@@ -74,6 +76,7 @@ impl Service {
     /// [`Error::LockExpired`] if the lease ends during the wait, [`Error::Draining`] if the member
     /// drains, or the error of a write or read that has failed.
     pub async fn lock(&self, name: Bytes, lease: i64, value: Bytes) -> Result<HeldLock, Error> {
+        note(|record| record.key = name.clone());
         self.require_leader().await?;
         let has_own_lease = lease == 0;
         let (response, outcome) = oneshot::channel();
@@ -85,15 +88,24 @@ impl Service {
         let mut waiter = LockWaiter { service, name, lease, has_own_lease, value };
         // Use a separate task, so that the claim is removed even if the caller cancels while the
         // claim is being written.
-        memory_budget::spawn(async move {
+        let wait = async move {
             let _taken = reserved;
             let mut response = response;
             let outcome = waiter.hold(&mut response).await;
             if let Err(Ok(unheard)) = response.send(outcome) {
                 waiter.withdraw(&unheard.claim).await;
             }
+        };
+        let mut recording = Recording::unreported(current_origin());
+        let wait = Box::pin(wait);
+        memory_budget::spawn(async move { recording.scope(wait).await });
+        let held = outcome.await??;
+        note(|record| {
+            record.owner = Some(Owner::Lease(held.claim.lease));
+            record.revision = held.revision;
+            record.writes.push(KeyWrite::new("put", held.claim.key.clone()));
         });
-        outcome.await?
+        Ok(held)
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod auth_ready;
 pub(crate) mod auto_compaction;
+pub(crate) mod endings;
 pub(crate) mod lost_values;
 pub(crate) mod memory_budget;
 pub(crate) mod readiness;

@@ -71,15 +71,15 @@ where
     response::convert(make_call(call).await, &method, converter()).await
 }
 
-/// Builds the call's metadata from the HTTP headers: `Authorization`, `Grpc-Timeout`, and every
-/// `Grpc-Metadata-*` header without that prefix.
+/// Builds the call's metadata from the HTTP headers: `Authorization`, `Grpc-Timeout`,
+/// `Traceparent`, and every `Grpc-Metadata-*` header without that prefix.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     const PREFIX: &str = "grpc-metadata-";
     let mut metadata = HeaderMap::new();
     metadata.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     for (name, value) in headers {
         let name = match name.as_str() {
-            "authorization" | "grpc-timeout" => name.clone(),
+            "authorization" | "grpc-timeout" | "traceparent" => name.clone(),
             name => {
                 match name.strip_prefix(PREFIX).and_then(|name| name.parse::<HeaderName>().ok()) {
                     Some(name) => name,

@@ -6,14 +6,17 @@ mod stream;
 use axum::body::Bytes;
 use axum::http;
 use http_body::Body as HttpBody;
+use prost::Message;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::watch_create_request::FilterType;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
+use tenure_service::activity::{Class, Origin, current_origin};
 use tenure_service::admission::memory_budget;
 use tenure_service::watch::Requests;
 use tenure_service::{Error, Service};
 use tenure_store::watch::{WatchFilter, WatchRequest};
 use tenure_store::{Access, Rejection, UserRejection};
+use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codec::Codec;
 use tonic::codegen::StdError;
@@ -23,6 +26,7 @@ use tonic_prost::ProstCodec;
 
 use self::stream::WatchStream;
 use crate::auth::Credentials;
+use crate::convert::{rejected, set_error};
 use crate::grpc::compat;
 use crate::handle::Handle;
 
@@ -73,7 +77,13 @@ impl WatchServer {
         self.handle.state().await?;
         let (stream, responses) = self.handle.service.watches().open();
         let credentials = Credentials::from_request(&request);
-        let reading = read(request.into_inner(), stream, self.handle.service.clone(), credentials);
+        let reading = read(
+            request.into_inner(),
+            stream,
+            self.handle.service.clone(),
+            credentials,
+            current_origin(),
+        );
         let reader = memory_budget::spawn(reading).abort_handle();
         Ok(WatchStream::new(responses, self.handle.clone(), reader, is_compressed))
     }
@@ -86,6 +96,7 @@ async fn read(
     mut stream: Requests,
     service: Service,
     credentials: Credentials,
+    origin: Origin,
 ) {
     let forward = async {
         loop {
@@ -94,9 +105,20 @@ async fn read(
             match request.request_union {
                 Some(RequestUnion::CreateRequest(create)) => {
                     let request = parse(&create);
-                    match denial(&service, &credentials, &request).await? {
-                        None => stream.create(request),
-                        Some(why) => stream.refuse(why),
+                    let mut recording = service.recorder().begin(
+                        origin.clone(),
+                        "WatchCreate",
+                        Class::Read,
+                        Instant::now(),
+                    );
+                    recording.set_range(&request.key, &request.range_end);
+                    recording.request_bytes = create.encoded_len() as u64;
+                    if let Some(why) = denial(&service, &credentials, &request).await? {
+                        set_error(&mut recording, &rejected(Rejection::User(why)));
+                        stream.refuse(why);
+                    } else {
+                        recording.succeed();
+                        stream.create(request);
                     }
                 }
                 Some(RequestUnion::CancelRequest(cancel)) => stream.cancel(cancel.watch_id),
