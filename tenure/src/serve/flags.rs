@@ -13,6 +13,7 @@ use super::backup::BackupArguments;
 use super::declared::DeclaredArguments;
 use super::discovery::DiscoveryArguments;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
+use super::logging::audit::AuditArguments;
 use super::tls::TlsArguments;
 use super::values::{
     ClusterState, CompactionMode, LogFormat, LogLevel, Retention, Urls, auto_compaction,
@@ -247,6 +248,8 @@ pub(crate) struct ServeArguments {
     zookeeper: ZooKeeperArguments,
     #[command(flatten)]
     pub(super) backup: BackupArguments,
+    #[command(flatten)]
+    pub(super) audit: AuditArguments,
     /// The parser's warnings, to be logged when the log is set up.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,

@@ -100,11 +100,13 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
 }
 
 fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
-    let config = match arguments.config() {
+    let mut config = match arguments.config() {
         Ok(config) => config,
         Err(why) => return Err(ServeError::from(why).into()),
     };
     config.check_access()?;
+    let audit = arguments.audit.start(&config.name)?;
+    config.records.audit = audit.as_ref().map(|thread| thread.log.clone());
     let runtime = runtime(arguments.worker_threads).context("cannot start the runtime")?;
     let result = LocalSet::new().block_on(&runtime, Box::pin(serve(arguments, config, log)));
     // The only blocking tasks left are reads that no client waits for.

@@ -46,6 +46,11 @@ impl LogFile {
         Ok(())
     }
 
+    /// Removes the last `bytes` of the file.
+    pub(super) fn truncate_by(&self, bytes: u64) -> io::Result<()> {
+        self.file.set_len(self.file.metadata()?.len().saturating_sub(bytes))
+    }
+
     fn rotate(&mut self, rotation: Rotation) -> io::Result<()> {
         fs::rename(&self.path, self.old_path(&now()))?;
         *self = LogFile::open(&self.path, Some(rotation))?;

@@ -4,6 +4,7 @@
 //! dedicated thread writes the lines from a bounded queue. When the queue is full, lines are
 //! dropped, and a later warning reports how many.
 
+pub(super) mod audit;
 mod file;
 mod json;
 
