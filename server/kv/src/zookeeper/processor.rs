@@ -494,7 +494,9 @@ impl<T> Processor<T> {
                 self.close(id);
             }
             Effect::Done { zxid, result } => {
-                let tag = connection.pop().tag;
+                // The tag may keep the request's memory alive.
+                let Pending { tag, bytes, .. } = connection.pop();
+                connection.output_bytes += bytes;
                 connection.send(
                     position,
                     Output::Response { tag, zxid: *zxid, result: Response::from_write(result) },

@@ -34,6 +34,8 @@ pub(crate) struct Auth {
     /// [`Options::any_sasl_user`]. They are left out of the client's own identities, for example
     /// when an ACL with the scheme `auth` is resolved.
     implied: Vec<Identity>,
+    /// The scheme and the user name of the latest login, whether or not it has succeeded.
+    login: Option<String>,
 }
 
 impl Auth {
@@ -58,7 +60,13 @@ impl Auth {
         let unchecked = Identity { scheme: Scheme::Super, id: "skipACL".into() };
         implied.extend(options.skip_acl.then_some(unchecked));
         identities.extend(implied.clone());
-        Auth { options, identities: identities.into_iter().collect(), nonce: None, implied }
+        let login = subjects.first().map(|subject| format!("x509:{subject}"));
+        Auth { options, identities: identities.into_iter().collect(), nonce: None, implied, login }
+    }
+
+    /// Takes the name of the latest login, such as `sasl:kafka`. The first is the certificate's.
+    pub(crate) fn take_login(&mut self) -> Option<String> {
+        self.login.take()
     }
 
     /// Returns the client's identities. The `Arc` is replaced only when an identity is added.
@@ -103,6 +111,9 @@ impl Auth {
     pub(crate) fn add(&mut self, scheme: &[u8], credentials: &[u8]) -> Result<(), Code> {
         match Scheme::from_name(scheme) {
             Some(Scheme::Digest) => {
+                // Without a colon, the whole text is the secret.
+                let user = if credentials.contains(&b':') { user_of(credentials) } else { b"" };
+                self.login = Some(format!("digest:{:.64}", String::from_utf8_lossy(user)));
                 let hash = self.options.digest_algorithm.hash(credentials);
                 let id = [user_of(credentials), b":", hash.as_bytes()].concat();
                 if self.options.super_digest.as_ref().is_some_and(|digest| digest.as_bytes() == id)
@@ -142,6 +153,7 @@ impl Auth {
             getrandom::fill(&mut random).ok().filter(|()| token.is_empty())?;
             return Some(sasl::challenge(self.nonce.insert(BASE64_STANDARD.encode(random))));
         };
+        self.login = sasl::claimed_user(token).map(|user| format!("sasl:{user}"));
         let (user, proof) = sasl::verify(token, &nonce, &self.options.sasl_users)?;
         if user == SASL_SUPERUSER || self.options.super_users.contains(&user) {
             self.insert(Scheme::Super, Vec::new()).ok()?;

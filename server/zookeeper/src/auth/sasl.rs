@@ -48,6 +48,12 @@ pub(super) fn verify(
         .then(|| (user.to_owned(), format!("rspauth={}", sign("")).into_bytes()))
 }
 
+/// Returns the user name in the client's response, without verifying it.
+pub(super) fn claimed_user(token: &[u8]) -> Option<String> {
+    let text = std::str::from_utf8(token).ok().filter(|it| it.len() < MAX_TOKEN_BYTES)?;
+    directives(text)?.remove("username")
+}
+
 /// Encodes text for hashing: as ISO 8859-1 if possible, and otherwise as UTF-8 (RFC 2831 §2.1.2.1).
 fn latin1(text: &str) -> Vec<u8> {
     text.chars().map(|c| u8::try_from(c).ok()).collect::<Option<_>>().unwrap_or_else(|| text.into())

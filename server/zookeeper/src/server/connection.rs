@@ -12,7 +12,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tenure_kv::zookeeper::{Output, Request, Response, Usage};
 use tenure_net::socket::RemoteAddr;
 use tenure_net::tls::Stream;
-use tenure_raft::Time;
+use tenure_service::activity::Recording;
 use tenure_service::admission::connections::{Accepted, FIRST_BYTES_TIMEOUT};
 use tenure_service::admission::memory_budget::{Client, Reservation};
 use tenure_service::{Error, Service};
@@ -22,11 +22,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::admin;
+use super::records::{Context, Records};
 use super::shared::{Peer, Server, time_ms};
 use super::statistics::Summary;
 use crate::auth::Auth;
 use crate::wire::opcode;
-use crate::wire::request::{self, Handshake, Tag};
+use crate::wire::request::{self, Handshake};
 use crate::wire::response::{Encoder, put_event, put_handshake};
 
 /// Maximum size of a handshake frame.
@@ -164,12 +165,21 @@ enum Stage {
     Closed(Instant),
 }
 
+/// A request that was just decoded.
+struct Arrival {
+    decoded: request::Decoded,
+    recording: Option<Recording>,
+    /// The client's identities, if the request has changed them.
+    identities: Option<Arc<[Identity]>>,
+}
+
 struct Connection {
     server: Arc<Server>,
     id: u64,
     remote: RemoteAddr,
     ready: Arc<Notify>,
     auth: Auth,
+    records: Records,
     memory: Reservation,
     stage: Stage,
     is_importing: bool,
@@ -177,7 +187,7 @@ struct Connection {
     /// Whether decoding has paused because the queued requests have reached [`MAX_QUEUED_BYTES`]. A
     /// decoded request may take far more memory than its frame.
     is_paused: bool,
-    outputs: VecDeque<Output<(Tag, Time)>>,
+    outputs: VecDeque<Output<Context>>,
     /// A partly encoded response, which must be finished before any of `outputs`.
     unfinished: Option<Encoder>,
     /// The time at which the responses and events in `outputs` were taken from the member's request
@@ -195,10 +205,11 @@ impl Connection {
     fn new(
         server: Arc<Server>,
         remote: RemoteAddr,
-        auth: Auth,
+        mut auth: Auth,
         memory: Reservation,
         input: BytesMut,
     ) -> Connection {
+        let records = Records::new(server.service.clone(), remote.into(), auth.take_login());
         let (ready, received, sent, latency_us, last, outputs, out) = Default::default();
         let peer = Peer {
             remote,
@@ -221,6 +232,7 @@ impl Connection {
             remote,
             ready,
             auth,
+            records,
             memory,
             stage: Stage::Open,
             is_paused: false,
@@ -285,11 +297,12 @@ impl Connection {
             let deadline =
                 if let Stage::Closed(deadline) = self.stage { Some(deadline) } else { None };
             let poll_at = usage.poll_at.map(|at| self.server.started + Duration::from_micros(at.0));
-            let Connection { proposal, out, sent_bytes, input, ready, .. } = self;
+            let Connection { proposal, out, sent_bytes, input, ready, records, .. } = self;
             tokio::select! {
                 biased;
                 result = poll_fn(|context| {
-                    proposal.as_mut().expect("there is one").as_mut().poll(context)
+                    let proposal = proposal.as_mut().expect("there is one");
+                    records.batch.enter(|| proposal.as_mut().poll(context))
                 }), if proposal.is_some() => {
                     self.proposal = None;
                     if let Err(error) = result {
@@ -328,6 +341,7 @@ impl Connection {
 
     fn connect(&mut self, handshake: &Handshake) {
         let &Handshake { last_zxid, timeout_ms, session, .. } = handshake;
+        self.records.begin_handshake(session);
         let options = &self.server.options;
         let timeout_ms = (timeout_ms.max(0) as u32)
             .clamp(options.min_session_timeout_ms, options.max_session_timeout_ms);
@@ -358,9 +372,8 @@ impl Connection {
     /// Decodes the complete frames in the input. Stops early, and pauses the connection, once its
     /// queued requests reach `MAX_QUEUED_BYTES`.
     ///
-    /// An authentication request takes effect here, so that it applies to the frames after it. If
-    /// it has changed the client's identities, it is returned with the new identities.
-    fn decode(&mut self) -> Vec<(request::Decoded, Option<Arc<[Identity]>>)> {
+    /// An authentication request takes effect here, so that it applies to the frames after it.
+    fn decode(&mut self, now: Instant) -> Vec<Arrival> {
         let mut requests = Vec::new();
         let mut queued_bytes = if self.input.is_empty() {
             0
@@ -392,6 +405,7 @@ impl Connection {
                 }
             };
             let identities = self.auth.identities().len();
+            let frame_bytes = frame.as_ref().map_or(0, Bytes::len);
             let reserve = |bytes| self.memory.take(bytes).is_ok();
             let Some(decoded) =
                 frame.and_then(|frame| request::decode(&frame, &mut self.auth, &reserve))
@@ -406,10 +420,11 @@ impl Connection {
                 _ if decoded.tag.is_last => self.stage = Stage::Draining,
                 _ => {}
             }
-            requests.push((
-                decoded,
-                Some(self.auth.identities()).filter(|now| now.len() != identities).cloned(),
-            ));
+            let login = self.auth.take_login();
+            let recording = self.records.begin_request(&decoded, frame_bytes, login, now);
+            let identities =
+                Some(self.auth.identities()).filter(|it| it.len() != identities).cloned();
+            requests.push(Arrival { decoded, recording, identities });
         }
         requests
     }
@@ -418,21 +433,22 @@ impl Connection {
     /// watch events that are ready, and starts the connection's next Raft proposal. Returns the
     /// connection's resource usage.
     fn exchange(&mut self) -> Usage {
-        let requests = self.decode();
+        let now = Instant::now();
+        let requests = self.decode(now);
         let id = self.id;
-        let now = self.server.now();
         let metrics = &self.server.service.metrics().zookeeper;
         let received = requests.len();
         let time_ms = time_ms(&self.server.service);
         metrics.requests.inc_by(requests.len() as u64);
         let mut state = self.server.lock();
-        for (decoded, identities) in requests {
+        for Arrival { decoded, recording, identities } in requests {
             if let Some(identities) = identities {
                 state.processor.set_identities(id, identities);
             }
-            state.processor.push(id, (decoded.tag, now), decoded.request, decoded.bytes);
+            let context = Context { tag: decoded.tag, arrived: now, recording };
+            state.processor.push(id, context, decoded.request, decoded.bytes);
         }
-        let command = state.processor.poll(id, now, time_ms);
+        let command = state.processor.poll(id, self.server.time_at(now), time_ms);
         let is_sent = self.outputs.is_empty() && self.unfinished.is_none() && self.out.is_empty();
         let taken = if is_sent { state.processor.take_output(id) } else { Vec::new() };
         state.count(id, received, &taken, now, time_ms);
@@ -442,12 +458,16 @@ impl Connection {
         }
         metrics.responses.inc_by(taken.len() as u64);
         if is_sent {
-            (self.outputs, self.taken_at) = (taken.into(), Instant::now());
+            (self.outputs, self.taken_at) = (taken.into(), now);
         }
         metrics.watches.set(state.processor.watch_count() as i64);
         let usage = state.processor.usage(id);
         drop(state);
+        if is_sent {
+            self.record_results();
+        }
         if let Some((command, bytes)) = command {
+            self.records.on_proposed(now);
             // The previous proposal can be dropped: the processor has already received its outcome.
             self.proposal = Some(Box::pin(propose(self.server.service.clone(), command, bytes)));
             self.server.proposed.notify_one();
@@ -458,18 +478,37 @@ impl Connection {
         usage
     }
 
+    /// Notes the results among the outputs that were just taken.
+    fn record_results(&mut self) {
+        for output in &mut self.outputs {
+            match output {
+                Output::Connected(result) => self.records.end_handshake(*result),
+                Output::Response {
+                    tag: Context { recording: Some(recording), .. },
+                    zxid,
+                    result,
+                } => {
+                    self.records.on_result(recording, *zxid, result, self.taken_at);
+                }
+                Output::Response { .. } | Output::Event { .. } => {}
+            }
+        }
+    }
+
     /// Encodes the next chunk of output, if the previous chunk has been sent.
     async fn encode(&mut self, has_read_only_flag: bool) -> io::Result<()> {
         let is_sent = self.out.is_empty();
         if is_sent {
             self.unfinished.take_if(|encoder| encoder.put_next(&mut self.out));
         }
+        let mut event_bytes = 0;
         while is_sent
             && self.unfinished.is_none()
             && self.out.len() < CHUNK_BYTES
             && let Some(output) = self.outputs.pop_front()
         {
             let is_large = output.cost_bytes() > MAX_INLINE_BYTES;
+            let start = self.out.len();
             match output {
                 Output::Connected(Ok(session)) => {
                     put_handshake(Some(session), has_read_only_flag, &mut self.out);
@@ -497,18 +536,29 @@ impl Connection {
                         );
                     }
                 }
-                Output::Event { zxid, event, path } => put_event(zxid, event, &path, &mut self.out),
-                Output::Response { tag: (tag, _), zxid, result } => {
+                Output::Event { zxid, event, path } => {
+                    put_event(zxid, event, &path, &mut self.out);
+                    event_bytes += (self.out.len() - start) as u64;
+                }
+                Output::Response { tag: Context { tag, recording, .. }, zxid, result } => {
                     let is_slow = is_large && !matches!(result, Ok(Response::Node(_)));
                     let encoder = Encoder::new(tag, zxid, result);
-                    let start = self.out.len();
                     if is_slow || !encoder.put_short(&mut self.out) {
                         self.encode_large(encoder).await.map_err(io::Error::other)?;
                     }
                     // Even an unfinished frame begins with its whole length.
-                    self.response_bytes.record((&self.out[start..]).get_u32().into());
+                    let bytes = (&self.out[start..]).get_u32().into();
+                    self.response_bytes.record(bytes);
+                    if let Some(mut recording) = recording {
+                        recording.response_bytes = bytes;
+                        // Reading the clock would take as long as encoding a small response.
+                        recording.finish(if is_large { Instant::now() } else { self.taken_at });
+                    }
                 }
             }
+        }
+        if event_bytes > 0 {
+            self.server.service.recorder().on_streamed(&self.records.origin, b"", event_bytes);
         }
         Ok(())
     }

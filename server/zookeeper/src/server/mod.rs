@@ -5,6 +5,7 @@ mod admin;
 mod config_node;
 mod connection;
 mod monitoring;
+mod records;
 mod shared;
 mod statistics;
 

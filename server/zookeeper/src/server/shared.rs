@@ -16,10 +16,10 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
+use super::records::Context;
 use super::statistics::{Statistics, Summary};
 use crate::options::Options;
 use crate::wire::opcode;
-use crate::wire::request::Tag;
 
 /// The number of effects (znode changes, results and so on) of one applied log entry above which
 /// their memory is freed on another thread. Freeing this many takes about a millisecond.
@@ -44,8 +44,8 @@ pub(super) struct Server {
 /// The mutable state that the connections share. Its lock is held only for lookups and queue
 /// operations: responses are encoded without it.
 pub(super) struct State {
-    /// The processor of all connections' requests. Each request is tagged with its arrival time.
-    pub(super) processor: Processor<(Tag, Time)>,
+    /// The processor of all connections' requests.
+    pub(super) processor: Processor<Context>,
     pub(super) peers: BTreeMap<u64, Peer>,
     pub(super) last_id: u64,
     pub(super) statistics: Statistics,
@@ -85,17 +85,17 @@ impl State {
         &mut self,
         id: u64,
         received: usize,
-        sent: &[Output<(Tag, Time)>],
-        now: Time,
+        sent: &[Output<Context>],
+        now: Instant,
         time_ms: i64,
     ) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.received += received as u64;
         peer.sent += sent.len() as u64;
         for output in sent {
-            if let Output::Response { tag: (tag, arrived), zxid, result } = output {
+            if let Output::Response { tag: Context { tag, arrived, .. }, zxid, result } = output {
                 let xid = if tag.xid < 0 { peer.last.xid } else { tag.xid };
-                let latency_us = now.since_us(*arrived);
+                let latency_us = (now - *arrived).as_micros() as u64;
                 let statistics = &mut self.statistics;
                 peer.last =
                     LastResponse { opcode: tag.opcode, xid, zxid: *zxid, time_ms, latency_us };
@@ -192,7 +192,11 @@ impl Server {
     }
 
     pub(super) fn now(&self) -> Time {
-        Time(self.started.elapsed().as_micros() as u64)
+        self.time_at(Instant::now())
+    }
+
+    pub(super) fn time_at(&self, instant: Instant) -> Time {
+        Time((instant - self.started).as_micros() as u64)
     }
 
     /// Records how long each election takes, and when it ends. Runs until the member stops.

@@ -62,6 +62,36 @@ pub(crate) fn abbreviation(opcode: i32) -> &'static str {
     }
 }
 
+/// Returns the name of an operation in logs and metrics, as in ZooKeeper's API.
+pub(crate) fn name(opcode: i32) -> &'static str {
+    match opcode {
+        CREATE | CREATE2 | CREATE_CONTAINER | CREATE_TTL => "create",
+        DELETE => "delete",
+        EXISTS => "exists",
+        GET_DATA => "getData",
+        SET_DATA => "setData",
+        GET_ACL => "getACL",
+        SET_ACL => "setACL",
+        GET_CHILDREN | GET_CHILDREN2 => "getChildren",
+        SYNC => "sync",
+        MULTI => "multi",
+        MULTI_READ => "multiRead",
+        RECONFIG => "reconfig",
+        SET_WATCHES | SET_WATCHES2 => "setWatches",
+        ADD_WATCH => "addWatch",
+        CHECK_WATCHES => "checkWatches",
+        REMOVE_WATCHES => "removeWatches",
+        GET_EPHEMERALS => "getEphemerals",
+        GET_ALL_CHILDREN_NUMBER => "getAllChildrenNumber",
+        AUTH => "auth",
+        SASL => "sasl",
+        WHO_AM_I => "whoAmI",
+        CLOSE_SESSION => "closeSession",
+        IMPORT => "import",
+        _ => "unknown",
+    }
+}
+
 /// Whether ZooKeeper's statistics count a request as an update, rather than as a read.
 pub(crate) fn is_update(opcode: i32) -> bool {
     let is_create = matches!(opcode, CREATE | CREATE2 | CREATE_CONTAINER | CREATE_TTL);

@@ -15,6 +15,13 @@ macro_rules! codes {
         }
 
         impl Code {
+            /// The name of the code, such as `NoNode`.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Code::$name => stringify!($name),)*
+                }
+            }
+
             /// Returns the code with this number, if there is one.
             pub fn from_number(number: i32) -> Option<Code> {
                 [$(Code::$name),*].into_iter().find(|code| *code as i32 == number)
