@@ -66,11 +66,12 @@ impl FromStr for ClientAuth {
 }
 
 /// The four-letter words that are allowed by default, which health checks and monitoring need. They
-/// reveal no session ids, and no paths except for the top-level znodes above quotas.
+/// reveal no session ids, and no paths except for top-level znodes: those above quotas, and those
+/// that anybody may list.
 pub const DEFAULT_WORDS: &str = "ruok,isro,srvr,stat,mntr,conf,envi";
 
 /// The settings of the ZooKeeper front end. The defaults are ZooKeeper's, except for the
-/// four-letter words, of which ZooKeeper allows only `srvr`.
+/// four-letter words, of which ZooKeeper allows only `srvr`, and its 60 connections per address.
 #[derive(Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 pub struct Options {
@@ -85,6 +86,8 @@ pub struct Options {
     /// Whether the writes of this member's clients are checked against the quotas below
     /// `/zookeeper/quota`, like ZooKeeper's `enforceQuota`.
     pub enforce_quota: bool,
+    /// The maximum number of connections from one IP address; 0 for no limit.
+    pub max_client_connections: usize,
     /// Whether this member's clients pass every ACL check, like ZooKeeper's `skipACL`.
     pub skip_acl: bool,
     /// The hash algorithm of the digest scheme. It must be the same on all members.
@@ -119,6 +122,7 @@ impl Default for Options {
             max_request_bytes: 0xf_ffff,
             linearizable_reads: false,
             enforce_quota: false,
+            max_client_connections: 0,
             skip_acl: false,
             digest_algorithm: DigestAlgorithm::default(),
             sasl_users: BTreeMap::new(),
@@ -135,6 +139,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Whether a four-letter word is allowed. ZooKeeper's own scripts always need `srvr`.
+    pub(crate) fn allows_word(&self, word: &str) -> bool {
+        word == "srvr" || self.allowed_words.iter().any(|allowed| allowed == word || allowed == "*")
+    }
+
     /// Whether clients can authenticate with `scheme` under these settings.
     pub fn offers(&self, scheme: Scheme) -> bool {
         match scheme {

@@ -43,6 +43,9 @@ pub(super) struct ZooKeeperArguments {
     /// Largest request to accept, in bytes, as jute.maxbuffer; from 128 KiB to 16 MiB
     #[arg(long, value_name = "BYTES", default_value_t = 0xf_ffff, value_parser = request_bytes)]
     zookeeper_max_request_bytes: u32,
+    /// Maximum connections from one IP address to this member, as maxClientCnxns; 0 for no limit
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    zookeeper_max_client_connections: usize,
     /// Serve every read as if it followed a sync
     #[arg(long)]
     zookeeper_linearizable_reads: bool,
@@ -54,7 +57,7 @@ pub(super) struct ZooKeeperArguments {
     #[arg(long)]
     zookeeper_skip_acl: bool,
     /// The four-letter words to respond to, separated by commas, as 4lw.commands.whitelist; * adds
-    /// cons, wchs and dump
+    /// cons, wchs, wchc, wchp, dump, srst and crst
     #[arg(
         long,
         value_name = "WORDS",
@@ -142,6 +145,7 @@ impl ZooKeeperArguments {
             max_session_timeout_ms: self.zookeeper_max_session_timeout as u32,
             max_request_bytes: self.zookeeper_max_request_bytes as usize,
             linearizable_reads: self.zookeeper_linearizable_reads,
+            max_client_connections: self.zookeeper_max_client_connections,
             enforce_quota: self.zookeeper_enforce_quota,
             skip_acl: self.zookeeper_skip_acl,
             digest_algorithm: self.zookeeper_digest_algorithm,

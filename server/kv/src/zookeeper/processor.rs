@@ -173,6 +173,11 @@ impl<T> Processor<T> {
         self.watches.spread()
     }
 
+    /// Returns the paths on which connection `id` has watches of any kind, ascending.
+    pub fn watched_paths(&self, id: u64) -> Vec<Arc<[u8]>> {
+        self.watches.paths_of(id)
+    }
+
     /// Counts the sync requests that have no response yet.
     pub fn pending_syncs(&self) -> usize {
         let requests = self.connections.values().flat_map(|connection| &connection.queue);

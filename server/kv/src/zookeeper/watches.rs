@@ -80,6 +80,10 @@ impl Watches {
         )
     }
 
+    pub(super) fn paths_of(&self, connection: u64) -> Vec<Arc<[u8]>> {
+        self.by_connection.get(&connection).iter().flat_map(|own| &own.paths).cloned().collect()
+    }
+
     /// The estimated memory of a connection's watches, in bytes.
     pub(super) fn bytes_of(&self, connection: u64) -> usize {
         self.by_connection.get(&connection).map_or(0, |own| own.bytes)

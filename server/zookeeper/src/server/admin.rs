@@ -1,13 +1,17 @@
 //! The four-letter words, which health checks and monitoring send instead of a handshake.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::sync::Arc;
 
 use tenure_service::Error;
-use tenure_store::znodes::Session;
+use tenure_service::activity::escape_key;
+use tenure_store::znodes::{Session, is_valid_path};
 
 use super::config_node::{self, server_id};
 use super::monitoring::{self, VERSION, load, mode};
 use super::shared::{LastResponse, Peer, Server};
+use super::statistics::{Statistics, Summary};
 use crate::wire::opcode;
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
@@ -19,15 +23,13 @@ const WORDS: [&str; 18] = [
 ];
 
 /// Returns the response to a four-letter word, or `None` if ZooKeeper has no such word.
-pub(super) async fn respond(server: &Server, word: [u8; 4]) -> Option<String> {
+pub(super) async fn respond(server: &Arc<Server>, word: [u8; 4]) -> Option<String> {
     let word = WORDS.into_iter().find(|known| known.as_bytes() == word)?;
-    // `srvr` is always allowed, because ZooKeeper's own scripts need it.
-    if word != "srvr"
-        && !server.options.allowed_words.iter().any(|allowed| allowed == word || allowed == "*")
-    {
+    if !server.options.allows_word(word) {
         return Some(format!("{word} is not executed because it is not in the whitelist.\n"));
     }
     let is_serving = server.service.leadership().borrow().is_available();
+    let failed = |error| format!("{word} is not executed: {error}\n");
     Some(match word {
         "ruok" => "imok".to_owned(),
         "isro" => if is_serving { "rw" } else { "null" }.to_owned(),
@@ -41,8 +43,19 @@ pub(super) async fn respond(server: &Server, word: [u8; 4]) -> Option<String> {
         "conf" => configuration(server),
         "cons" => connections(server, true),
         "wchs" => watches(server),
-        "dump" => {
-            dump(server).await.unwrap_or_else(|error| format!("dump is not executed: {error}\n"))
+        "wchc" | "wchp" => list_watches(server, word == "wchp").await.unwrap_or_else(failed),
+        "dump" => dump(server).await.unwrap_or_else(failed),
+        "srst" => {
+            server.lock().statistics.reset();
+            "Server stats reset.\n".to_owned()
+        }
+        "crst" => {
+            for peer in server.lock().peers.values_mut() {
+                peer.received = 0;
+                peer.sent = 0;
+                peer.latency_us = Summary::default();
+            }
+            "Connection stats reset.\n".to_owned()
         }
         _ => format!("{word} is not executed because Tenure does not support it.\n"),
     })
@@ -51,13 +64,12 @@ pub(super) async fn respond(server: &Server, word: [u8; 4]) -> Option<String> {
 fn summary(server: &Server, clients: &str) -> String {
     let metrics = &server.service.metrics().zookeeper;
     let (min, average, max, outstanding) = load(server);
+    let Statistics { received, sent, .. } = server.lock().statistics;
     format!(
         "Zookeeper version: {VERSION}\n{clients}\
          Latency min/avg/max: {min}/{average:.3}/{max}\n\
-         Received: {}\nSent: {}\nConnections: {}\n\
+         Received: {received}\nSent: {sent}\nConnections: {}\n\
          Outstanding: {outstanding}\nZxid: {:#x}\nMode: {}\nNode count: {}\n",
-        metrics.requests.get(),
-        metrics.responses.get(),
         metrics.connections.get(),
         metrics.zxid.get(),
         mode(server),
@@ -105,6 +117,30 @@ fn watches(server: &Server) -> String {
     )
 }
 
+/// Lists the watched paths of each session or, if `by_path`, the watching sessions of each path.
+async fn list_watches(server: &Arc<Server>, by_path: bool) -> Result<String, Error> {
+    let pool = server.service.pool();
+    let permit = pool.hash_permit().await?;
+    let mut watchers = Vec::new();
+    server.for_each_watcher(|session, paths| watchers.push((session, paths)));
+    let text = pool.run(move || {
+        let _permit = permit;
+        let mut groups = BTreeMap::<String, String>::new();
+        for (session, paths) in watchers {
+            let session = format!("{session:#x}");
+            for path in paths {
+                // A client can watch an invalid path, such as one with a newline.
+                let valid = str::from_utf8(&path).ok().filter(|_| is_valid_path(&path));
+                let path = valid.map_or_else(|| escape_key(&path), Into::into);
+                let (group, item) = if by_path { (&*path, &*session) } else { (&*session, &*path) };
+                let _ = write!(groups.entry(group.to_owned()).or_default(), "\n\t{item}");
+            }
+        }
+        groups.into_iter().map(|(group, items)| group + &items + "\n").collect::<String>() + "\n"
+    });
+    Ok(text.await?)
+}
+
 /// Returns the response to `dump`: all sessions and their ephemeral znodes, in the format that
 /// ZooKeeper's followers use.
 async fn dump(server: &Server) -> Result<String, Error> {
@@ -135,7 +171,14 @@ async fn dump(server: &Server) -> Result<String, Error> {
         drop(permit);
         text + "Connections dump:\n"
     });
-    Ok(text.await? + &connections(server, true))
+    let mut text = text.await?;
+    let state = server.lock();
+    let _ = writeln!(text, "Connections Sets (1)/({}):", state.peers.len());
+    for (&id, peer) in &state.peers {
+        let session = state.processor.session(id).map_or(0, |session| session.id);
+        let _ = writeln!(text, "\tip: /{} sessionId: {session:#x}", peer.remote);
+    }
+    Ok(text)
 }
 
 fn configuration(server: &Server) -> String {
@@ -143,11 +186,12 @@ fn configuration(server: &Server) -> String {
     let max = server.options.max_session_timeout_ms;
     let membership = config_node::text(server.lock().processor.tree());
     format!(
-        "clientPort={}\ntickTime={}\nmaxClientCnxns=0\n\
+        "clientPort={}\ntickTime={}\nmaxClientCnxns={}\n\
          minSessionTimeout={min}\nmaxSessionTimeout={max}\nserverId={}\n\
          membership: \n{membership}",
         server.port,
         min / 2,
+        server.options.max_client_connections,
         server_id(server.service.member().id()),
     )
 }

@@ -21,6 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::address_limit::AddressPermit;
 use super::admin;
 use super::records::{Context, Records};
 use super::shared::{Peer, Server, time_ms};
@@ -66,6 +67,7 @@ type Proposal = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 /// Serves a connection until it ends.
 pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
     let Accepted { mut stream, remote, slot, client } = accepted;
+    let Some(_permit) = AddressPermit::acquire(&server, remote) else { return };
     let mut input = BytesMut::new();
     let result = match timeout(
         FIRST_BYTES_TIMEOUT,
@@ -109,7 +111,7 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
 /// Reads and returns the handshake. If the client sends a four-letter word instead, responds to it
 /// and returns `None`.
 async fn greet(
-    server: &Server,
+    server: &Arc<Server>,
     client: &Arc<Client>,
     stream: &mut Stream,
     input: &mut BytesMut,

@@ -1,6 +1,7 @@
 //! The ZooKeeper server: a task for each connection, and a task that passes the member's applied
 //! updates to the connections.
 
+mod address_limit;
 mod admin;
 mod config_node;
 mod connection;

@@ -6,6 +6,7 @@ use std::fmt::{Display, Write};
 
 use tenure_service::AuthReadiness;
 use tenure_service::admission::fd_budget;
+use tenure_store::znodes::perms;
 
 use super::shared::Server;
 use super::statistics::{MAX_NAMESPACES, Statistics, Summary, namespace};
@@ -54,6 +55,7 @@ pub(super) async fn report(server: &Server) -> String {
     report.put_clients(server, &statistics);
     report.put_log(server, &statistics);
     report.put_quotas(server, &statistics);
+    report.put_namespaces(server, &statistics);
     if mode == "leader" {
         report.put_leader(server, &statistics).await;
     }
@@ -85,8 +87,8 @@ impl Report {
         self.put("avg_latency", format_args!("{average:.3}"));
         self.put("min_latency", min);
         self.put("max_latency", max);
-        self.put("packets_received", metrics.requests.get());
-        self.put("packets_sent", metrics.responses.get());
+        self.put("packets_received", statistics.received);
+        self.put("packets_sent", statistics.sent);
         self.put("num_alive_connections", metrics.connections.get());
         self.put("outstanding_requests", outstanding);
         self.put("znode_count", metrics.znodes.get());
@@ -94,6 +96,7 @@ impl Report {
         self.put("ephemerals_count", metrics.ephemerals.get());
         self.put("approximate_data_size", metrics.size_bytes.get());
         self.put("global_sessions", metrics.sessions.get());
+        self.put("stale_sessions_expired", metrics.expired_sessions.get());
         self.put("local_sessions", 0);
         self.put("uptime", server.started.elapsed().as_millis());
         self.put("connection_rejected", connections.over_limit.get());
@@ -154,6 +157,24 @@ impl Report {
         }
         for (name, count) in &statistics.over_quota {
             self.put(format_args!("{name}_quota_exceeded_error_per_namespace"), count);
+        }
+    }
+
+    /// Adds the traffic of each top-level znode, unless that would reveal protected names.
+    fn put_namespaces(&mut self, server: &Server, statistics: &Statistics) {
+        let root = server.lock().processor.tree().get(b"/").cloned();
+        let is_public = server.options.required_schemes.is_empty()
+            && root.is_some_and(|root| root.permits(&[], perms::READ));
+        if !is_public && !server.options.allows_word("dump") {
+            return;
+        }
+        for (kind, sizes) in [("write", &statistics.written), ("read", &statistics.read)] {
+            for (name, it) in sizes {
+                let values = [it.average(), it.min, it.max, it.count, it.sum];
+                for (prefix, value) in ["avg", "min", "max", "cnt", "sum"].iter().zip(values) {
+                    self.put(format_args!("{prefix}_{name}_{kind}_per_namespace"), value);
+                }
+            }
         }
     }
 

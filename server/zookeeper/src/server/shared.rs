@@ -1,6 +1,7 @@
 //! The state that all ZooKeeper connections of a member share.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -48,6 +49,8 @@ pub(super) struct State {
     pub(super) processor: Processor<Context>,
     pub(super) peers: BTreeMap<u64, Peer>,
     pub(super) last_id: u64,
+    /// The number of connections from each address, if that is limited.
+    pub(super) connections_by_ip: BTreeMap<IpAddr, usize>,
     pub(super) statistics: Statistics,
     pub(super) refusals: ReasonThrottle,
     excesses: ReasonThrottle,
@@ -92,8 +95,12 @@ impl State {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.received += received as u64;
         peer.sent += sent.len() as u64;
+        self.statistics.received += received as u64;
+        self.statistics.sent += sent.len() as u64;
         for output in sent {
-            if let Output::Response { tag: Context { tag, arrived, .. }, zxid, result } = output {
+            if let Output::Response { tag: Context { tag, arrived, recording }, zxid, result } =
+                output
+            {
                 let xid = if tag.xid < 0 { peer.last.xid } else { tag.xid };
                 let latency_us = (now - *arrived).as_micros() as u64;
                 let statistics = &mut self.statistics;
@@ -104,6 +111,9 @@ impl State {
                     continue;
                 }
                 statistics.latency_us.record(latency_us);
+                if let (Some(record), Ok(response)) = (recording, result) {
+                    statistics.on_success(record, response);
+                }
                 match tag.opcode {
                     opcode::AUTH | opcode::SASL => {
                         statistics.failed_logins += u64::from(result.is_err());
@@ -172,6 +182,7 @@ impl Server {
             processor,
             peers,
             last_id,
+            connections_by_ip: BTreeMap::new(),
             statistics,
             refusals,
             excesses,
@@ -197,6 +208,21 @@ impl Server {
 
     pub(super) fn time_at(&self, instant: Instant) -> Time {
         Time((instant - self.started).as_micros() as u64)
+    }
+
+    /// Calls `visit` with the session and the watched paths of each connection. The lock is held
+    /// only while the paths of one connection are copied.
+    pub(super) fn for_each_watcher(&self, mut visit: impl FnMut(i64, Vec<Arc<[u8]>>)) {
+        let ids: Vec<u64> = self.lock().peers.keys().copied().collect();
+        for id in ids {
+            let state = self.lock();
+            let session = state.processor.session(id);
+            let paths = state.processor.watched_paths(id);
+            drop(state);
+            if let Some(session) = session.filter(|_| !paths.is_empty()) {
+                visit(session.id, paths);
+            }
+        }
     }
 
     /// Records how long each election takes, and when it ends. Runs until the member stops.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use tenure_kv::zookeeper::Response;
+use tenure_service::activity::{Class, Record};
 use tokio::time::Instant;
 
-/// The maximum number of top-level znodes for which quotas are reported.
+/// The maximum number of top-level znodes for which quotas or traffic are reported.
 pub(super) const MAX_NAMESPACES: usize = 1_000;
 /// The maximum length of the name of such a znode, in bytes.
 const MAX_NAMESPACE_BYTES: usize = 255;
@@ -42,9 +44,11 @@ impl Summary {
     }
 }
 
-/// The statistics of a member's ZooKeeper port, since the member's start.
+/// The statistics of a member's ZooKeeper port, since the member's start or the last `srst`.
 #[derive(Clone, Default)]
 pub(super) struct Statistics {
+    pub(super) received: u64,
+    pub(super) sent: u64,
     /// The times from a request's arrival to its result.
     pub(super) latency_us: Summary,
     pub(super) read_latency_us: Summary,
@@ -59,9 +63,37 @@ pub(super) struct Statistics {
     pub(super) failed_logins: u64,
     /// The number of writes that hard limits have rejected, by [`namespace`].
     pub(super) over_quota: BTreeMap<String, u64>,
+    /// The sizes of the successful writes, by [`namespace`].
+    pub(super) written: BTreeMap<String, Summary>,
+    /// The sizes of the paths and the data that were read, by [`namespace`].
+    pub(super) read: BTreeMap<String, Summary>,
 }
 
 impl Statistics {
+    /// Begins the statistics of clients again.
+    pub(super) fn reset(&mut self) {
+        let Statistics { election_us, leader_since, .. } = *self;
+        *self = Statistics { election_us, leader_since, ..Statistics::default() };
+    }
+
+    /// Counts the bytes of a request for the top-level znode of its path.
+    pub(super) fn on_success(&mut self, record: &Record, response: &Response) {
+        let (sizes, bytes) = match (record.class, response) {
+            (Class::Write, Response::Aborted(..)) => return,
+            (Class::Write, _) => (&mut self.written, record.request_bytes),
+            (_, Response::Node(node)) if record.call == "getData" => {
+                (&mut self.read, (node.path().len() + node.data().map_or(0, <[u8]>::len)) as u64)
+            }
+            _ => return,
+        };
+        let Some(name) = namespace(&record.key).filter(|name| !name.is_empty()) else { return };
+        if let Some(summary) = sizes.get_mut(name) {
+            summary.record(bytes);
+        } else if sizes.len() < MAX_NAMESPACES {
+            sizes.entry(name.to_owned()).or_default().record(bytes);
+        }
+    }
+
     /// Records the end of an election.
     pub(super) fn on_elected(&mut self, began: Instant) {
         self.election_us.record(began.elapsed().as_micros() as u64);
@@ -78,7 +110,7 @@ impl Statistics {
     }
 }
 
-/// Returns the first component of `path`, by which ZooKeeper groups its statistics of quotas;
+/// Returns the first component of `path`, by which ZooKeeper groups its statistics;
 /// `None` if it is not fit to be part of a key.
 pub(super) fn namespace(path: &[u8]) -> Option<&str> {
     let name =
