@@ -70,6 +70,8 @@ pub enum Limit {
     ClientMemory,
     /// The limit on the size of the writes in flight.
     Writes,
+    /// The write rate of the client's user.
+    WriteRate,
     /// The limit on this member's pending proposals, or on the leader's uncommitted entries.
     Proposals,
     /// The limit on large reads that run on the blocking pool or wait for it.
@@ -95,6 +97,7 @@ impl Limit {
         match self {
             Limit::ClientMemory => "client_memory",
             Limit::Writes => "writes",
+            Limit::WriteRate => "write_rate",
             Limit::Proposals => "proposals",
             Limit::Reads => "large_reads",
             Limit::Responses => "large_responses",

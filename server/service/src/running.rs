@@ -18,6 +18,7 @@ use crate::admission::connections::Connections;
 use crate::admission::fair_queue::{FairQueue, Policy};
 use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::write_admission::WriteAdmission;
+use crate::admission::write_rates::WriteRates;
 use crate::admission::write_window::{DelayReporter, WriteWindow};
 use crate::auth::jwt::Jwt;
 use crate::auth::passwords::{Passwords, RootPassword};
@@ -152,6 +153,7 @@ impl Running {
         let (publish_endings, ending_notices) = mpsc::unbounded_channel();
         let writes = WriteAdmission::new();
         let write_window = WriteWindow::new(&writes.0, options.election_timeout);
+        let write_rates = Arc::new(WriteRates::default());
         let publisher = Publisher::new(
             state.clone(),
             slot,
@@ -162,6 +164,7 @@ impl Running {
             compaction_hashes.clone(),
             pool.clone(),
             DelayReporter::new(write_window.clone()),
+            write_rates.clone(),
         );
         dispatcher.spawn(&host, report_fault.clone()).map_err(thread_error)?;
         let member = recovered.start(publisher)?;
@@ -202,6 +205,7 @@ impl Running {
             pool,
             writes,
             write_window,
+            write_rates,
             replica_index_limit_bytes: u64::MAX.into(),
             refused_proposals: 0.into(),
             lost_values,

@@ -9,17 +9,18 @@ use tenure_runtime::{Host, Leadership, Member};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
     Access, Caller, CallerCommand, Command, HashKv, LeaseResponse, Limits, LostValue, Operation,
-    Rejection, Response, SessionCommand, Snapshot, Users,
+    QuotaLimits, Rejection, Response, SessionCommand, Snapshot, Users,
 };
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Duration, Instant, timeout};
+use tokio::time::{Duration, Instant, sleep, timeout};
 
-use crate::activity::{Recorder, describe_change, note};
+use crate::activity::{Origin, Recorder, describe_change, note};
 use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::connections::Connections;
 use crate::admission::fair_queue::FairQueue;
 use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::write_admission::{self, WriteAdmission};
+use crate::admission::write_rates::WriteRates;
 use crate::admission::write_window::WriteWindow;
 use crate::auth::jwt::Jwt;
 use crate::auth::passwords::Passwords;
@@ -72,6 +73,7 @@ pub(crate) struct Shared {
     pub(crate) lost_values: watch::Receiver<Arc<[LostValue]>>,
     pub(crate) writes: WriteAdmission,
     pub(crate) write_window: Arc<WriteWindow>,
+    pub(crate) write_rates: Arc<WriteRates>,
     /// The size of the index for which this member has memory, if it is a read replica; otherwise
     /// `u64::MAX`.
     pub(crate) replica_index_limit_bytes: AtomicU64,
@@ -132,6 +134,15 @@ pub struct Executed<T> {
     pub response: T,
     /// The store's revision after the request.
     pub revision: i64,
+}
+
+/// A validated write that awaits its admission.
+struct Checked {
+    proposal: Proposal,
+    /// The number of bytes that admission control charges.
+    cost: usize,
+    /// The time for which the write rate of the user delays the write.
+    delay: Duration,
 }
 
 impl Service {
@@ -256,7 +267,9 @@ impl Service {
         let command = Command::Znodes(command);
         let needs_space = command.needs_space();
         let cost = write_admission::cost(&command, size_bytes);
-        self.propose(Ok((Proposal(command), cost)), |_| Ok(())).await?;
+        let delay =
+            self.shared.write_rates.reserve(write_admission::count(&command), size_bytes)?;
+        self.propose(Ok(Checked { proposal: Proposal(command), cost, delay }), |_| Ok(())).await?;
         if needs_space {
             self.shared.no_space.lower();
         }
@@ -273,16 +286,19 @@ impl Service {
     )]
     fn propose<T>(
         &self,
-        checked: Result<(Proposal, usize), Error>,
+        checked: Result<Checked, Error>,
         respond: fn(Written) -> Result<T, Error>,
     ) -> impl Future<Output = Result<T, Error>> {
         async move {
-            let cost = checked.as_ref().map_err(Error::clone)?.1;
+            let &Checked { cost, delay, .. } = checked.as_ref().map_err(Error::clone)?;
+            if !delay.is_zero() {
+                Box::pin(sleep(delay)).await;
+            }
             let admission = async {
                 self.shared.writes.admit(cost).await.map_err(|error| self.not_admitted(error))
             };
             let ((), permit) = tokio::try_join!(biased; self.require_leader(), admission)?;
-            let mut proposal = checked?.0;
+            let mut proposal = checked?.proposal;
             if proposal.0.may_read_files() {
                 // Boxed, to keep the future of every other write small.
                 proposal = Box::pin(self.check_values(proposal)).await?;
@@ -325,14 +341,14 @@ impl Service {
         });
     }
 
-    /// Validates a command, and wraps it with its session and caller. Returns the proposal, and the
-    /// number of bytes that admission control charges for it.
+    /// Validates a command, charges it to its user's rate, and wraps it with its session and
+    /// caller.
     fn check(
         &self,
         mut command: Command,
         size_bytes: usize,
         serial: Option<Serial>,
-    ) -> Result<(Proposal, usize), Error> {
+    ) -> Result<Checked, Error> {
         note(|record| {
             record.describe(&command);
             record.received = Some(Instant::now());
@@ -349,10 +365,12 @@ impl Service {
         if size_bytes > self.shared.max_request_bytes {
             return Err(Failure::TooLarge.into());
         }
+        let delay =
+            self.shared.write_rates.reserve(write_admission::count(&command), size_bytes)?;
         if let Some(caller) = self.caller().cloned() {
             command = Command::AsUser(CallerCommand { caller, command: Box::new(command) });
         }
-        Ok((Proposal(command), cost))
+        Ok(Checked { proposal: Proposal(command), cost, delay })
     }
 
     /// Rejects a proposal that needs a value which this member can neither read nor repair.
@@ -489,7 +507,10 @@ impl Service {
         let queues =
             pool.queues().into_iter().chain([&writes.0, renewal_permits]).map(FairQueue::refusals);
         let proposals = (Limit::Proposals, refused_proposals.load(Ordering::Relaxed));
-        queues.chain(memory.refusals()).chain([proposals]).collect()
+        queues
+            .chain(memory.refusals())
+            .chain([proposals, self.shared.write_rates.refusals()])
+            .collect()
     }
 
     /// The ids of the member and its cluster.
@@ -563,6 +584,11 @@ impl Service {
     /// The admission control for writes.
     pub fn writes(&self) -> &WriteAdmission {
         &self.shared.writes
+    }
+
+    /// The write rate of a client's user, if root has set one.
+    pub fn write_rate(&self, origin: &Origin) -> Option<QuotaLimits> {
+        self.shared.write_rates.of(origin)
     }
 
     /// The limits on client connections.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tenure_raft::Time;
+use tenure_store::QuotaLimits;
 use tenure_store::znodes::{
     Access, Batch, Connect, Effect, Identity, Node, Outcome, QuotaMode, Session, Tree, TreeCommand,
     Write, grace_us, read_ahead,
@@ -65,6 +66,7 @@ struct Connection<T> {
     identities: Arc<[Identity]>,
     queue: VecDeque<Pending<T>>,
     queued_bytes: usize,
+    max_batch_bytes: usize,
     in_flight: Option<InFlight>,
     /// The time at which the latest confirmed renewal of the session was proposed.
     renewed_at: Time,
@@ -230,6 +232,7 @@ impl<T> Processor<T> {
             identities,
             queue: VecDeque::new(),
             queued_bytes: 0,
+            max_batch_bytes: MAX_BATCH_BYTES,
             in_flight: Some(InFlight { requests: 0, since: now, time_ms: 0, has_writes: true }),
             renewed_at: now,
             ping_due: None,
@@ -251,6 +254,16 @@ impl<T> Processor<T> {
     pub fn set_identities(&mut self, id: u64, identities: Arc<[Identity]>) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.identities = identities;
+        }
+    }
+
+    /// Limits the batches of connection `id` to a tenth of a second at the write rate of its user.
+    /// After a larger batch, the next one might wait until the session has expired.
+    pub fn set_write_rate(&mut self, id: u64, rate: QuotaLimits) {
+        let of_writes = rate.count.map(|count| count.saturating_mul(QUEUED_BYTES as u64));
+        let bytes = of_writes.into_iter().chain(rate.bytes).min().unwrap_or(u64::MAX) / 10;
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.max_batch_bytes = bytes.clamp(1, MAX_BATCH_BYTES as u64) as usize;
         }
     }
 
@@ -304,7 +317,7 @@ impl<T> Processor<T> {
             return None;
         }
         let (writes, requests, bytes) =
-            connection.next_batch(if has_work { MAX_BATCH_BYTES } else { 0 });
+            connection.next_batch(if has_work { connection.max_batch_bytes } else { 0 });
         let has_writes = writes.iter().any(|write| !matches!(write, Write::Barrier));
         connection.in_flight = Some(InFlight { requests, since: now, time_ms, has_writes });
         let identities = match connection.queue.front() {

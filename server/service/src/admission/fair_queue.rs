@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::memory_budget::{ClientId, Usage};
-use super::scheduler::{Scheduler, Shares, Ticket};
+use super::scheduler::{Scheduler, Shares, Source, Ticket};
 use crate::error::{Error, Limit};
 
 /// The settings of a [`FairQueue`].
@@ -158,8 +158,9 @@ impl FairQueue {
         if self.0.waiting.load(SeqCst) == 0 {
             return false;
         }
-        let ClientId { host, connection } = ClientId::current();
-        self.lock().scheduler.backlog(host).is_some_and(|backlog| {
+        let client = ClientId::current();
+        let connection = client.connection;
+        self.lock().scheduler.backlog(client).is_some_and(|backlog| {
             (!only_behind_own || backlog.cost_of(connection) > 0)
                 && backlog.refuses(connection, cost)
         })
@@ -189,7 +190,8 @@ impl FairQueue {
     }
 
     fn is_eligible(&self, holders: &[ClientId], client: ClientId) -> bool {
-        let of_host = holders.iter().filter(|holder| holder.host == client.host).count();
+        let of_host =
+            holders.iter().filter(|holder| Source::of(**holder) == Source::of(client)).count();
         let own = holders.iter().filter(|&&holder| holder == client).count();
         Shares { all: holders.len(), of_host, own }.allow_more(self.0.policy.capacity)
     }

@@ -13,6 +13,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -25,7 +26,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::activity::Address;
+use crate::activity::{Address, note};
 use crate::error::{Error, Limit};
 
 /// Upper bound on the memory budget that all clients share. The first [`FREE_BYTES`] of each
@@ -60,9 +61,11 @@ const REQUEST_BYTES: usize = 24 << 10;
 /// Estimated memory of a header apart from its name and value.
 const HEADER_BYTES: usize = 128;
 
-/// The host and connection that a request comes from, for fair queueing and memory accounting.
+/// The user, host and connection of a request, for fair queueing and memory accounting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientId {
+    /// A hash of the user's name, if the client has proved one.
+    pub user: Option<u64>,
     /// The client's host address; `None` for a Unix socket and for the member itself.
     pub host: Option<IpAddr>,
     /// The connection's number, which is unique within this process; 0 for the member itself.
@@ -73,9 +76,13 @@ impl ClientId {
     /// Returns the id of the client that the current task serves, or the id of the member itself if
     /// the task serves no client.
     pub fn current() -> ClientId {
-        CURRENT_CLIENT
-            .try_with(|client| client.origin)
-            .unwrap_or(ClientId { host: None, connection: 0 })
+        let hash = |name: &str| BuildHasherDefault::<DefaultHasher>::new().hash_one(name);
+        let user = note(|record| record.origin.verified_user().map(hash)).flatten();
+        CURRENT_CLIENT.try_with(|client| ClientId { user, ..client.origin }).unwrap_or(ClientId {
+            user,
+            host: None,
+            connection: 0,
+        })
     }
 }
 
@@ -232,7 +239,7 @@ impl MemoryBudget {
         let number = connected.last_number;
         let client = Arc::new(Client {
             all: self.clone(),
-            origin: ClientId { host, connection: number },
+            origin: ClientId { user: None, host, connection: number },
             address,
             free_bytes: if connected.clients.len() < MAX_FREE { FREE_BYTES } else { 0 },
             reserved_bytes: 0.into(),

@@ -1,6 +1,7 @@
 //! Decides the order in which waiting requests are admitted, by start-time fair queueing (Goyal et
-//! al., 1996) on two levels: among hosts, and among the connections of each host. A client that has
-//! used little capacity is admitted next, no matter how much other clients have queued.
+//! al., 1996) on three levels: among tenants, among the hosts of each tenant, and among the
+//! connections of each host. A tenant is a user, or else a host. A client that has used little
+//! capacity is admitted next, no matter how much other clients have queued.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,8 +23,29 @@ pub(super) struct Scheduler<T> {
     credit: u64,
     last_number: u64,
     len: usize,
-    clock: VirtualClock<Option<IpAddr>>,
-    hosts: BTreeMap<Option<IpAddr>, Host<T>>,
+    /// The state of fair queueing among the tenants.
+    clock: VirtualClock<Source>,
+    /// For each user, the state of fair queueing among that user's hosts.
+    users: BTreeMap<u64, VirtualClock<Option<IpAddr>>>,
+    hosts: BTreeMap<Source, Host<T>>,
+}
+
+/// The clients of one host that have the same user, or none.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Source {
+    user: Option<u64>,
+    host: Option<IpAddr>,
+}
+
+impl Source {
+    pub(super) fn of(client: ClientId) -> Source {
+        Source { user: client.user, host: client.host }
+    }
+
+    /// Returns the tenant: the user on any host, or this host if there is no user.
+    fn tenant(self) -> Source {
+        Source { host: self.host.filter(|_| self.user.is_none()), ..self }
+    }
 }
 
 /// The queue of one host that has waiting requests, or had some recently.
@@ -47,13 +69,17 @@ struct Position {
 /// A handle that identifies a waiting request.
 #[derive(Clone, Copy)]
 pub(super) struct Ticket {
-    host: Option<IpAddr>,
+    source: Source,
     position: Position,
 }
 
 impl Ticket {
     pub(super) fn client(self) -> ClientId {
-        ClientId { host: self.host, connection: self.position.connection }
+        ClientId {
+            user: self.source.user,
+            host: self.source.host,
+            connection: self.position.connection,
+        }
     }
 
     pub(super) fn cost(self) -> usize {
@@ -88,6 +114,7 @@ impl<T> Scheduler<T> {
             last_number: 0,
             len: 0,
             clock: VirtualClock::new(),
+            users: BTreeMap::new(),
             hosts: BTreeMap::new(),
         }
     }
@@ -101,12 +128,12 @@ impl<T> Scheduler<T> {
     /// each costs 1.
     pub(super) fn shares(&self, client: ClientId) -> Shares {
         let count = |host: &Host<T>| (host.waiting.len(), host.backlog.cost_of(client.connection));
-        let (of_host, own) = self.hosts.get(&client.host).map_or((0, 0), count);
+        let (of_host, own) = self.hosts.get(&Source::of(client)).map_or((0, 0), count);
         Shares { all: self.len, of_host, own }
     }
 
-    pub(super) fn backlog(&self, host: Option<IpAddr>) -> Option<&Backlog> {
-        self.hosts.get(&host).map(|host| &host.backlog)
+    pub(super) fn backlog(&self, client: ClientId) -> Option<&Backlog> {
+        self.hosts.get(&Source::of(client)).map(|host| &host.backlog)
     }
 
     /// Queues a request and returns its ticket, or returns `None` if the request is shed.
@@ -122,7 +149,7 @@ impl<T> Scheduler<T> {
             waiting: BTreeMap::new(),
             backlog: Backlog::default(),
         };
-        let host = self.hosts.entry(client.host).or_insert_with(new);
+        let host = self.hosts.entry(Source::of(client)).or_insert_with(new);
         let connection = client.connection;
         if !host.backlog.admit(now, connection, cost) {
             return None;
@@ -133,44 +160,62 @@ impl<T> Scheduler<T> {
         let position = Position { start, cost, number: self.last_number, connection };
         host.clock.charge(connection, cost);
         host.waiting.insert(position, item);
-        Some(Ticket { host: client.host, position })
+        Some(Ticket { source: Source::of(client), position })
     }
 
     /// Returns the request to admit next, considering only the clients for which `is_eligible` is
     /// true.
     pub(super) fn peek(&self, is_eligible: impl Fn(ClientId) -> bool) -> Option<Ticket> {
-        let firsts = self.hosts.iter().filter_map(|(&host, it)| {
+        let firsts = self.hosts.iter().filter_map(|(&source, it)| {
             it.waiting
                 .keys()
-                .map(|&position| Ticket { host, position })
+                .map(|&position| Ticket { source, position })
                 .find(|it| is_eligible(it.client()))
         });
-        firsts.min_by_key(|it| {
-            (self.clock.start_of(&it.host, self.credit), it.cost(), it.position.number)
+        // The hosts of a tenant are adjacent. Each tenant competes with its own next request.
+        let mut firsts = firsts.peekable();
+        let of_tenants = std::iter::from_fn(|| {
+            let tenant = firsts.peek()?.source.tenant();
+            let clock = tenant.user.and_then(|user| self.users.get(&user));
+            std::iter::from_fn(|| firsts.next_if(|it| it.source.tenant() == tenant)).min_by_key(
+                |it| {
+                    (
+                        clock.map(|clock| clock.start_of(&it.source.host, self.credit)),
+                        it.cost(),
+                        it.position.number,
+                    )
+                },
+            )
+        });
+        of_tenants.min_by_key(|it| {
+            (self.clock.start_of(&it.source.tenant(), self.credit), it.cost(), it.position.number)
         })
     }
 
-    /// Removes the request that [`Scheduler::peek`] has returned, charges its cost to its host, and
-    /// returns its item.
-    pub(super) fn pop(&mut self, now: Instant, Ticket { host: address, position }: Ticket) -> T {
-        let host = self.hosts.get_mut(&address).expect("it is the next");
+    /// Removes the request that [`Scheduler::peek`] has returned, charges its cost to its host and
+    /// its tenant, and returns its item.
+    pub(super) fn pop(&mut self, now: Instant, Ticket { source, position }: Ticket) -> T {
+        let host = self.hosts.get_mut(&source).expect("it is the next");
         let item = host.waiting.remove(&position).expect("it is the next");
         host.clock.advance(position.start);
         host.backlog.begin(now, position.connection, position.cost);
-        let start = self.clock.start_of(&address, self.credit);
-        self.clock.charge(address, position.cost);
-        if self.clock.advance(start) {
-            self.hosts.retain(|host, it| {
-                !it.waiting.is_empty() || self.clock.finishes.contains_key(host)
-            });
+        let mut has_forgotten = self.clock.serve(source.tenant(), position.cost, self.credit);
+        if let Some(user) = source.user {
+            let clock = self.users.entry(user).or_insert_with(VirtualClock::new);
+            has_forgotten |= clock.serve(source.host, position.cost, self.credit);
+        }
+        if has_forgotten {
+            let is_tenant = |source: &Source| self.clock.finishes.contains_key(source);
+            self.hosts.retain(|source, it| !it.waiting.is_empty() || is_tenant(source));
+            self.users.retain(|&user, _| is_tenant(&Source { user: Some(user), host: None }));
         }
         self.on_left();
         item
     }
 
     /// Removes a cancelled request if it is still waiting, and refunds its cost to its connection.
-    pub(super) fn remove(&mut self, Ticket { host, position }: Ticket) {
-        if let Some(host) = self.hosts.get_mut(&host)
+    pub(super) fn remove(&mut self, Ticket { source, position }: Ticket) {
+        if let Some(host) = self.hosts.get_mut(&source)
             && host.waiting.remove(&position).is_some()
         {
             host.backlog.remove(position.connection, position.cost);
@@ -183,6 +228,7 @@ impl<T> Scheduler<T> {
         self.len -= 1;
         if self.len == 0 {
             self.hosts = BTreeMap::new();
+            self.users = BTreeMap::new();
             self.clock = VirtualClock::new();
         }
     }
@@ -212,6 +258,13 @@ impl<K: Ord> VirtualClock<K> {
             .map_or(self.now, |finish| finish.saturating_sub(credit).max(self.now))
     }
 
+    /// Charges an admitted request to `flow`, and [advances](Self::advance) to its start.
+    fn serve(&mut self, flow: K, cost: usize, credit: u64) -> bool {
+        let start = self.start_of(&flow, credit);
+        self.charge(flow, cost);
+        self.advance(start)
+    }
+
     fn charge(&mut self, flow: K, cost: usize) {
         let finish = self.finishes.entry(flow).or_default();
         *finish = self.now.max(*finish) + cost as u64;
@@ -233,5 +286,28 @@ impl<K: Ord> VirtualClock<K> {
             self.max_flows = FEW_FLOWS.max(2 * self.finishes.len());
         }
         are_many
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_get_equal_shares_and_divide_them_among_their_hosts() {
+        let mut scheduler = Scheduler::new(0);
+        let now = Instant::now();
+        let clients = [(1, 1), (1, 2), (1, 3), (2, 1)];
+        for (number, (user, host)) in clients.into_iter().enumerate() {
+            let host = Some([10, 0, 0, host].into());
+            let client = ClientId { user: Some(user), host, connection: number as u64 };
+            (0..100).for_each(|_| _ = scheduler.push(now, client, 1, number));
+        }
+        let mut admitted = [0; 4];
+        for _ in 0..60 {
+            let next = scheduler.peek(|_| true).expect("requests wait");
+            admitted[scheduler.pop(now, next)] += 1;
+        }
+        assert_eq!(admitted, [10, 10, 10, 30]);
     }
 }

@@ -10,6 +10,7 @@ use tenure_store::{Store, Users};
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::write_rates::WriteRates;
 use crate::admission::write_window::DelayReporter;
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::published_state::PublishedState;
@@ -30,6 +31,9 @@ pub(crate) struct Publisher {
     compaction_hashes: Arc<CompactionHashes>,
     pool: Arc<BlockingPool>,
     delays: DelayReporter,
+    rates: Arc<WriteRates>,
+    /// The hash of the limits from which `rates` was last set.
+    last_limits: u64,
     /// The usage of the storage quota (low, high or exceeded) that was last logged.
     last_quota: QuotaUse,
     /// Whether a warning has been logged that the store's index (the data that must stay in memory)
@@ -86,6 +90,10 @@ impl Observer<Kv> for Publisher {
         let lost = if replica.is_repair_overdue() { values.damaged } else { 0 };
         self.lost_values.send_if_modified(|count| std::mem::replace(count, lost) != lost);
         self.publish_users(replica.store().users());
+        let quotas = replica.store().quotas();
+        if std::mem::replace(&mut self.last_limits, quotas.limits_hash()) != quotas.limits_hash() {
+            self.rates.set(quotas.rates());
+        }
         if let Some(percent) = replica.quota_percent() {
             self.publish_quota(percent);
         }
@@ -112,6 +120,7 @@ impl Publisher {
         compaction_hashes: Arc<CompactionHashes>,
         pool: Arc<BlockingPool>,
         delays: DelayReporter,
+        rates: Arc<WriteRates>,
     ) -> Publisher {
         Publisher {
             state,
@@ -123,6 +132,8 @@ impl Publisher {
             compaction_hashes,
             pool,
             delays,
+            rates,
+            last_limits: 0,
             last_quota: QuotaUse::Low,
             is_over_budget: false,
             last_values: ValueStatus::default(),

@@ -450,6 +450,10 @@ impl Connection {
             let context = Context { tag: decoded.tag, arrived: now, recording };
             state.processor.push(id, context, decoded.request, decoded.bytes);
         }
+        if self.records.origin.user.is_some() {
+            let rate = self.server.service.write_rate(&self.records.origin);
+            state.processor.set_write_rate(id, rate.unwrap_or_default());
+        }
         let command = state.processor.poll(id, self.server.time_at(now), time_ms);
         let is_sent = self.outputs.is_empty() && self.unfinished.is_none() && self.out.is_empty();
         let taken = if is_sent { state.processor.take_output(id) } else { Vec::new() };

@@ -11,7 +11,7 @@ fn writes() -> FairQueue {
 const LARGE: usize = 1_500_000;
 
 fn from(host: u8, connection: u64) -> ClientId {
-    ClientId { host: Some([10, 0, 0, host].into()), connection }
+    ClientId { user: None, host: Some([10, 0, 0, host].into()), connection }
 }
 
 fn join(writes: &FairQueue, origin: ClientId, bytes: usize) -> Waiter {
@@ -141,7 +141,7 @@ async fn a_request_that_times_out_or_is_cancelled_leaves_nothing_behind() {
     drop((waiter, join(&writes, from(1, 3), 1), begun));
     let Shared { used, waiting, .. } = &*writes.0;
     assert_eq!((used.load(SeqCst), waiting.load(SeqCst)), (0, 0));
-    assert!(writes.lock().scheduler.backlog(from(1, 1).host).is_none());
+    assert!(writes.lock().scheduler.backlog(from(1, 1)).is_none());
     assert_eq!(writes.refusals(), (Limit::Writes, 1));
 }
 

@@ -1,0 +1,116 @@
+//! Enforces the write rates that root has set for users (ADR 66).
+//!
+//! Each write takes a share of a second, as in the generic cell rate algorithm. A write above the
+//! rate is delayed, which slows a client down without an error. It is rejected only if so many are
+//! waiting that the delay would be long.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tenure_store::QuotaLimits;
+use tokio::time::{Duration, Instant};
+
+use crate::activity::{Origin, current_origin};
+use crate::error::{Error, Limit};
+
+/// The time for which a user can save up its rate.
+const BURST: Duration = Duration::from_secs(1);
+/// The maximum delay of a write.
+const MAX_DELAY: Duration = Duration::from_secs(1);
+
+/// The write rates of all users at this member.
+#[derive(Default)]
+pub(crate) struct WriteRates {
+    /// Whether there are any buckets. Otherwise no write takes the lock.
+    is_used: AtomicBool,
+    buckets: Mutex<BTreeMap<String, Bucket>>,
+    refusals: AtomicU64,
+}
+
+struct Bucket {
+    limits: QuotaLimits,
+    /// The time until which the admitted writes have used up the rate.
+    used_until: Instant,
+}
+
+impl Bucket {
+    /// Returns the delay of some writes; `None` if it would be too long.
+    fn reserve(&mut self, now: Instant, writes: usize, bytes: usize) -> Option<Duration> {
+        let delay = self.used_until.saturating_duration_since(now + BURST);
+        let share = |amount: usize, rate: Option<u64>| {
+            rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(amount as f64 / rate as f64))
+        };
+        (delay <= MAX_DELAY).then(|| {
+            let cost = share(writes, self.limits.count).max(share(bytes, self.limits.bytes));
+            self.used_until = self.used_until.max(now) + cost;
+            delay
+        })
+    }
+}
+
+impl WriteRates {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Bucket>> {
+        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces all rates. A user whose rate has changed starts afresh.
+    pub(crate) fn set<'a>(&self, rates: impl Iterator<Item = (&'a String, &'a QuotaLimits)>) {
+        let mut buckets = self.lock();
+        let mut old = std::mem::take(&mut *buckets);
+        for (user, &limits) in rates {
+            let kept = old.remove(user).filter(|bucket| bucket.limits == limits);
+            buckets.insert(
+                user.clone(),
+                kept.unwrap_or(Bucket { limits, used_until: Instant::now() }),
+            );
+        }
+        self.is_used.store(!buckets.is_empty(), Relaxed);
+    }
+
+    /// Returns the rate of the client's first name that has one.
+    pub(crate) fn of(&self, origin: &Origin) -> Option<QuotaLimits> {
+        let buckets = self.is_used.load(Relaxed).then(|| self.lock())?;
+        origin.user_names().find_map(|name| Some(buckets.get(name)?.limits))
+    }
+
+    /// Charges writes to the user of the current request, and returns how long they must wait.
+    pub(crate) fn reserve(&self, writes: usize, bytes: usize) -> Result<Duration, Error> {
+        if writes == 0 || !self.is_used.load(Relaxed) {
+            return Ok(Duration::ZERO);
+        }
+        let mut buckets = self.lock();
+        let reserve =
+            |name: &str| Some(buckets.get_mut(name)?.reserve(Instant::now(), writes, bytes));
+        let origin = current_origin();
+        let delay = origin.user_names().find_map(reserve).unwrap_or(Some(Duration::ZERO));
+        delay.ok_or_else(|| {
+            self.refusals.fetch_add(1, Relaxed);
+            Error::Overloaded(Limit::WriteRate)
+        })
+    }
+
+    pub(crate) fn refusals(&self) -> (Limit, u64) {
+        (Limit::WriteRate, self.refusals.load(Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_passes_then_writes_wait_and_then_they_are_rejected() {
+        let now = Instant::now();
+        let mut bucket =
+            Bucket { limits: QuotaLimits { count: Some(2), bytes: Some(1000) }, used_until: now };
+        let mut delay_ms = |after_s, bytes| {
+            bucket.reserve(now + Duration::from_secs(after_s), 1, bytes).map(|it| it.as_millis())
+        };
+        let delays = [(); 7].map(|()| delay_ms(0, 1));
+        assert_eq!(delays, [Some(0), Some(0), Some(0), Some(500), Some(1000), None, None]);
+        assert_eq!(delay_ms(10, 5000), Some(0), "a write may be larger than a second's bytes");
+        assert_eq!([delay_ms(12, 1), delay_ms(14, 1)], [None, Some(0)]);
+    }
+}
