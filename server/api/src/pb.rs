@@ -29,3 +29,9 @@ pub mod v3lockpb {
 pub mod v3electionpb {
     include!("generated/v3electionpb.rs");
 }
+
+/// Tenure's own service for operators, and its messages (`tenurepb`).
+#[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
+pub mod tenurepb {
+    include!("generated/tenurepb.rs");
+}

@@ -36,7 +36,7 @@ fn main() -> ExitCode {
 }
 
 fn api(sources: &Path, out: &Path) {
-    let names = ["rpc.proto", "auth.proto", "lock.proto", "election.proto"];
+    let names = ["rpc.proto", "auth.proto", "lock.proto", "election.proto", "admin.proto"];
     let mut files = protox::compile(names, [sources]).expect("the files compile");
     // The descriptors are saved before the renaming, so that they keep the field names of etcd's
     // JSON. Their comments are stripped.
