@@ -29,4 +29,5 @@ pub use convert::response::permission as permission_message;
 pub use options::{OnLogLevel, Options};
 pub use port::connections::serve;
 pub use port::router::Scope;
+pub use services::admin::usage_of;
 pub use version::{API_VERSION, VERSION};

@@ -173,6 +173,20 @@ macro_rules! with_table {
                 Request Quorum => stream election.observe;
             "/v3electionpb.Election/Resign" ["election/resign"]
                 Request Quorum => unary election.resign;
+            "/tenurepb.Admin/Load" ["tenure/load"]
+                Root Local => unary admin.load;
+            "/tenurepb.Admin/Usage" ["tenure/usage"]
+                Request Local => unary admin.usage;
+            "/tenurepb.Admin/Holders" ["tenure/holders"]
+                Root Quorum => unary admin.holders;
+            "/tenurepb.Admin/Disconnect" ["tenure/disconnect"]
+                Root Local => unary admin.disconnect;
+            "/tenurepb.Admin/EndSession" ["tenure/session/end"]
+                Root Quorum => unary admin.end_session;
+            "/tenurepb.Admin/SetQuota" ["tenure/quota/set"]
+                Root Quorum => unary admin.set_quota;
+            "/tenurepb.Admin/ListQuotas" ["tenure/quota/list"]
+                AnyUser Quorum => unary admin.list_quotas;
             "/grpc.health.v1.Health/Check" []
                 Nobody Quorum;
             "/grpc.health.v1.Health/Watch" []
@@ -207,7 +221,8 @@ impl Method {
         Class::Admin(match self.path.rsplit('/').next().unwrap_or_default() {
             "Range" | "RangeStream" | "LeaseTimeToLive" | "LeaseLeases" | "MemberList"
             | "Alarm" | "Status" | "Hash" | "HashKV" | "AuthStatus" | "UserGet" | "UserList"
-            | "RoleGet" | "RoleList" | "Leader" | "Observe" => return Class::Read,
+            | "RoleGet" | "RoleList" | "Leader" | "Observe" | "Load" | "Usage" | "Holders"
+            | "ListQuotas" => return Class::Read,
             "Put" | "DeleteRange" | "Txn" | "Compact" | "LeaseGrant" | "LeaseRevoke" | "Lock"
             | "Unlock" | "Campaign" | "Proclaim" | "Resign" => return Class::Write,
             "Watch" | "LeaseKeepAlive" => return Class::Upkeep,
@@ -224,6 +239,9 @@ impl Method {
             "RoleGrantPermission" => "granted a permission to a role",
             "RoleRevokePermission" => "revoked a permission from a role",
             "Snapshot" => "sent a snapshot to a client",
+            "Disconnect" => "closed the connections of a client",
+            "EndSession" => "ended a ZooKeeper session",
+            "SetQuota" => "changed a quota or a write rate",
             _ => "served an administrative call",
         })
     }

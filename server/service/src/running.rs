@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tenure_kv::{Kv, KvReplica, Proposal};
@@ -213,6 +213,7 @@ impl Running {
             memory,
             compaction_hashes,
             watches,
+            other_watches: OnceLock::new(),
             lease_ids: LeaseIds::start(&host),
             // As in etcd: one and a half election timeouts, rounded up to whole seconds.
             min_lease_ttl_s: (3 * options.election_timeout.as_millis()).div_ceil(2000) as i64,

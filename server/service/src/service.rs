@@ -1,7 +1,7 @@
 //! [`Service`], through which a front end makes requests to the member on behalf of a client.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use tenure_kv::{Kv, KvReplica, Owner, Proposal, ReadPoint, Replica, Status, Written};
 use tenure_replica::{Failure, Identity, MemberChange};
@@ -14,7 +14,7 @@ use tenure_store::{
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
-use crate::activity::{Origin, Recorder, describe_change, note};
+use crate::activity::{LoadTable, Origin, Recorder, describe_change, note};
 use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::connections::Connections;
 use crate::admission::fair_queue::FairQueue;
@@ -42,6 +42,9 @@ use crate::watch::Hub;
 /// proposed, for values that cannot be read from disk. A command that touches more keys is checked
 /// on a blocking thread.
 const MAX_CHECKED_KEYS: usize = 1024;
+
+/// A function that adds the watches of a front end to a table.
+pub type CountWatches = Box<dyn Fn(&mut LoadTable) + Send + Sync>;
 
 /// A handle to the service that makes requests on behalf of one caller. Cheap to clone.
 #[derive(Clone)]
@@ -83,6 +86,7 @@ pub(crate) struct Shared {
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) watches: Hub,
+    pub(crate) other_watches: OnceLock<CountWatches>,
     pub(crate) users: watch::Receiver<Users>,
     pub(crate) auth_readiness: watch::Receiver<AuthReadiness>,
     pub(crate) tokens: AcceptedTokens,

@@ -27,6 +27,7 @@ use crate::auth::{Credentials, identify};
 use crate::grpc::compat::ENCODING;
 use crate::handle::Handle;
 use crate::methods::{KEEP_ALIVE, with_table};
+use crate::services::admin::AdminService;
 use crate::services::auth::AuthService;
 use crate::services::cluster::ClusterService;
 use crate::services::election::ElectionService;
@@ -45,6 +46,7 @@ pub(crate) struct Handlers {
     pub(crate) auth: AuthService,
     pub(crate) lock: LockService,
     pub(crate) election: ElectionService,
+    pub(crate) admin: AdminService,
     /// Maximum size of a request message, in bytes.
     pub(crate) max_message_bytes: usize,
 }
@@ -54,7 +56,7 @@ impl Handlers {
     pub(crate) fn has_service(name: &str) -> bool {
         let of_etcd = |name| matches!(name, "KV" | "Lease" | "Cluster" | "Maintenance" | "Auth");
         name.strip_prefix("etcdserverpb.").is_some_and(of_etcd)
-            || matches!(name, "v3lockpb.Lock" | "v3electionpb.Election")
+            || matches!(name, "v3lockpb.Lock" | "v3electionpb.Election" | "tenurepb.Admin")
     }
 
     /// Serves a call. An unknown method gets `Unimplemented` without a message, as from a generated

@@ -47,6 +47,7 @@ use crate::metrics::{Metered, MeteredCall};
 use crate::options::Options;
 use crate::port::draining::Refusal;
 use crate::port::handlers::Handlers;
+use crate::services::admin::AdminService;
 use crate::services::auth::AuthService;
 use crate::services::cluster::ClusterService;
 use crate::services::election::ElectionService;
@@ -92,6 +93,7 @@ impl Services {
             auth: AuthService { handle: handle.clone() },
             lock: LockService { handle: handle.clone() },
             election: ElectionService { handle: handle.clone() },
+            admin: AdminService { handle: handle.clone() },
             max_message_bytes: max_bytes,
         };
         let health = HealthServer::new(HealthService::from_health_reporter(reporter));

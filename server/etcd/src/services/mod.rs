@@ -1,5 +1,6 @@
 //! etcd's gRPC services.
 
+pub(crate) mod admin;
 pub(crate) mod alarms;
 pub(crate) mod auth;
 pub(crate) mod cluster;

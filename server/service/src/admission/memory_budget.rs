@@ -153,6 +153,8 @@ pub struct Client {
     free_bytes: usize,
     reserved_bytes: AtomicUsize,
     evicted: Notify,
+    /// The signal that an operator wants the connection closed.
+    disconnected: Notify,
 }
 
 impl Default for MemoryBudget {
@@ -220,7 +222,21 @@ impl MemoryBudget {
         tokio::select! {
             () = serve(client.clone()) => false,
             () = client.evicted.notified() => true,
+            () = client.disconnected.notified() => false,
         }
+    }
+
+    /// Closes the connections from `address`, except that of the current client, and counts them.
+    pub(crate) fn disconnect(&self, address: Address) -> u64 {
+        let own = ClientId::current().connection;
+        let mut closed = 0;
+        for (&number, client) in &self.lock().clients {
+            if number != own && [client.address, client.address.host()].contains(&address) {
+                client.disconnected.notify_one();
+                closed += 1;
+            }
+        }
+        closed
     }
 
     /// Creates a client that has no connection and cannot be evicted, for callers in the same
@@ -244,6 +260,7 @@ impl MemoryBudget {
             free_bytes: if connected.clients.len() < MAX_FREE { FREE_BYTES } else { 0 },
             reserved_bytes: 0.into(),
             evicted: Notify::new(),
+            disconnected: Notify::new(),
         });
         connected.clients.insert(number, client.clone());
         drop(connected);

@@ -18,6 +18,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
+use crate::activity::{Load, LoadTable, Origin};
 use crate::admission::memory_budget::Reservation;
 use crate::error::Error;
 use crate::metrics::WatchGauges;
@@ -46,6 +47,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dispatcher's state for one watch stream.
 struct Subscriber {
+    origin: Origin,
     outbox: mpsc::Sender<Outgoing>,
     status: Arc<StreamStatus>,
     /// The client's reservation for the memory of the stream's watches.
@@ -189,15 +191,17 @@ impl Dispatcher {
 
     fn on_command(&mut self, command: WatchCommand) {
         match command {
-            WatchCommand::Open { stream, outbox, status, reserved } => {
+            WatchCommand::Open { stream, outbox, status, reserved, origin } => {
                 if self.streams.is_empty() {
                     self.changes.set_watched(true);
                     // Catch up on changes that were published without waking the dispatcher.
                     self.match_changes();
                 }
                 self.watches.open(stream);
-                self.streams
-                    .insert(stream, Subscriber { outbox, status, reserved, held: Vec::new() });
+                self.streams.insert(
+                    stream,
+                    Subscriber { origin, outbox, status, reserved, held: Vec::new() },
+                );
             }
             WatchCommand::Create { stream, request, permit } => {
                 self.watches.create(stream, &request);
@@ -221,7 +225,19 @@ impl Dispatcher {
             WatchCommand::Writable { stream } => self.fill(stream),
             WatchCommand::End { stream, why } => self.end(stream, why),
             WatchCommand::Close { stream } => self.close(stream),
+            WatchCommand::Count(reply) if reply.is_closed() => {}
+            WatchCommand::Count(reply) => drop(reply.send(self.count_by_client())),
         }
+    }
+
+    fn count_by_client(&self) -> LoadTable {
+        let mut table = LoadTable::default();
+        for (&stream, subscriber) in &self.streams {
+            for key in self.watches.watched_keys(stream) {
+                table.add(&subscriber.origin, key, &Load { watches: 1, ..Load::default() });
+            }
+        }
+        table
     }
 
     fn close(&mut self, stream: StreamId) {

@@ -8,8 +8,9 @@ use std::task::{Context, Poll, ready};
 
 use tenure_store::UserRejection;
 use tenure_store::watch::{StreamId, WatchRequest, WatchResponse};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
+use crate::activity::{LoadTable, Origin, current_origin};
 use crate::admission::memory_budget::{self, Reservation};
 use crate::error::Error;
 
@@ -38,6 +39,7 @@ pub(super) enum WatchCommand {
         /// The reservation that charges the memory of the stream's watches to the client; `None` if
         /// the member itself opened the stream.
         reserved: Option<Reservation>,
+        origin: Origin,
     },
     Create {
         stream: StreamId,
@@ -71,6 +73,8 @@ pub(super) enum WatchCommand {
     Close {
         stream: StreamId,
     },
+    /// Counts the watches of all streams, by client and prefix.
+    Count(oneshot::Sender<LoadTable>),
 }
 
 /// A handle to the watch dispatcher, through which watch streams are opened.
@@ -100,7 +104,13 @@ impl Hub {
         let (outbox, queue) = mpsc::channel(OUTBOX_RESPONSES);
         let status = Arc::new(StreamStatus::default());
         let reserved = Reservation::for_current_client();
-        self.send(WatchCommand::Open { stream, outbox, status: status.clone(), reserved });
+        self.send(WatchCommand::Open {
+            stream,
+            outbox,
+            status: status.clone(),
+            reserved,
+            origin: current_origin(),
+        });
         Responses { stream, queue, status, hub: self.clone() }
     }
 
@@ -114,6 +124,13 @@ impl Hub {
             self.send(WatchCommand::Create { stream: responses.stream, request, permit });
         }
         responses
+    }
+
+    /// Returns the number of watches by client and prefix. No events are sent during the count.
+    pub(crate) async fn count(&self) -> Result<LoadTable, Error> {
+        let (reply, table) = oneshot::channel();
+        self.send(WatchCommand::Count(reply));
+        Ok(table.await?)
     }
 
     /// Sends a command to the dispatcher.

@@ -45,6 +45,13 @@ pub fn serve(
         options,
         first.socket.address().map_or(0, |it| it.port()),
     ));
+    // The server owns the service, so a strong reference would keep both alive.
+    let weak = Arc::downgrade(&server);
+    service.count_watches_with(Box::new(move |table| {
+        if let Some(server) = weak.upgrade() {
+            server.count_watches(table);
+        }
+    }));
     let mut spawn = |task: Pin<Box<dyn Future<Output = ()> + Send>>| {
         let mut stopping = service.stopping().clone();
         tasks.spawn(async move {

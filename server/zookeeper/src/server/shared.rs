@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tenure_kv::Proposal;
 use tenure_kv::zookeeper::{Output, Processor};
+use tenure_kv::{Owner, Proposal};
 use tenure_net::ReasonThrottle;
 use tenure_net::socket::RemoteAddr;
 use tenure_raft::Time;
+use tenure_service::activity::{Address, Load, LoadTable, Origin, Protocol};
 use tenure_service::{Service, TreeUpdate};
 use tenure_store::Command;
 use tenure_store::znodes::{Effect, Outcome, Tree};
@@ -223,6 +224,17 @@ impl Server {
                 visit(session.id, paths);
             }
         }
+    }
+
+    /// Adds the watched paths of all connections to `table`.
+    pub(super) fn count_watches(&self, table: &mut LoadTable) {
+        self.for_each_watcher(|session, paths| {
+            let unknown = Origin::new(Address::Unknown, Protocol::ZooKeeper);
+            let origin = self.service.holder(Owner::Session(session)).map_or(unknown, |it| it.0);
+            for path in paths {
+                table.add(&origin, &path, &Load { watches: 1, ..Load::default() });
+            }
+        });
     }
 
     /// Records how long each election takes, and when it ends. Runs until the member stops.

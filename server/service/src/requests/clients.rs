@@ -1,0 +1,153 @@
+//! Reports on this member's clients, and stops them. Each request needs the role `root`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_kv::Owner;
+use tenure_store::znodes::{Kind, TreeCommand};
+use tenure_store::{Access, Snapshot};
+
+use crate::activity::{Address, Load, LoadRow, Origin, note};
+use crate::error::Error;
+use crate::service::{CountWatches, Executed, Service};
+
+/// The maximum number of keys, and of znodes, that are listed with their holders.
+const MAX_HELD: usize = 100;
+/// The length to which such a key is cut, in bytes.
+const MAX_HELD_KEY_BYTES: usize = 4096;
+
+/// A key that is attached to a lease, or an ephemeral znode.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct HeldKey {
+    /// The revision or zxid of its creation, which orders the waiters of a lock.
+    pub created: i64,
+    /// The key or path.
+    pub key: Bytes,
+    /// Its lease or session.
+    pub owner: Owner,
+    /// The client that has last used `owner` through this member, and a number that is highest at
+    /// the member that was used last.
+    pub holder: Option<(Origin, u64)>,
+}
+
+impl Service {
+    /// Registers the watches of a front end that keeps them itself. Only one can be registered.
+    pub fn count_watches_with(&self, count: CountWatches) {
+        let _ = self.shared.other_watches.set(count);
+    }
+
+    /// Returns the load of this member's clients, and the time over which requests were counted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the caller is not root, or too many scans wait.
+    pub async fn load(&self) -> Result<Executed<(Vec<LoadRow>, Duration)>, Error> {
+        let permit = self.pool().hash_permit().await?;
+        let (state, _) = self.state().await?;
+        self.permit(&state, Access::Root)?;
+        // The locks are taken here, because the pool's threads may not run for a long time.
+        let mut table = self.watches().count().await?;
+        if let Some(count) = self.shared.other_watches.get() {
+            count(&mut table);
+        }
+        let mut holders = self.recorder().holders().to_vec();
+        let (mut rows, window) = self.recorder().recent_load();
+        let report = self.pool().run(move || {
+            let _permit = permit;
+            holders.retain(|(owner, holder)| holder.is_current(*owner, &state));
+            holders.sort_unstable_by_key(|(owner, _)| *owner);
+            for (owner, holder) in holders {
+                let key = match owner {
+                    Owner::Lease(id) => state.leased_keys(id).next(),
+                    Owner::Session(id) => state.tree().ephemerals(id).next(),
+                };
+                table.add(
+                    &holder.origin,
+                    key.map_or(&[], |key| key),
+                    &Load { leases: 1, ..Load::default() },
+                );
+            }
+            rows.extend(table.rows().cloned());
+            rows.sort_by(|a, b| (&a.origin, &a.prefix).cmp(&(&b.origin, &b.prefix)));
+            Executed { response: (rows, window), revision: state.revision() }
+        });
+        Ok(report.await?)
+    }
+
+    /// Returns the client of a lease or session, if it has used this member.
+    pub fn holder(&self, owner: Owner) -> Option<(Origin, u64)> {
+        self.recorder().holders().get(owner).map(|it| (it.origin.clone(), it.stamp))
+    }
+
+    /// Lists the oldest leased keys and ephemeral znodes at or below `name`, and counts all of them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the caller is not root, too many scans wait, or the linearizable read fails.
+    pub async fn held_keys(&self, name: Bytes) -> Result<Executed<(Vec<HeldKey>, u64)>, Error> {
+        note(|record| record.key = name.clone());
+        let permit = self.pool().hash_permit().await?;
+        let state = self.read().await?.state;
+        self.permit(&state, Access::Root)?;
+        let revision = state.revision();
+        let scan = self.pool().run(move || {
+            let _permit = permit;
+            find_held(&state, &name)
+        });
+        let (mut held, count) = scan.await?;
+        for key in &mut held {
+            key.holder = self.holder(key.owner);
+        }
+        Ok(Executed { response: (held, count), revision })
+    }
+
+    /// Closes the connections from `address` to this member, and returns their number.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the caller is not root.
+    pub async fn disconnect(&self, address: Address) -> Result<u64, Error> {
+        self.permit_here(Access::Root).await?;
+        let closed = self.memory().disconnect(address);
+        note(|record| record.detail = format!("address {address}, connections {closed}"));
+        Ok(closed)
+    }
+
+    /// Ends a ZooKeeper session, and returns whether it existed.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::execute`].
+    pub async fn end_session(&self, id: i64) -> Result<Executed<bool>, Error> {
+        let exists = self.read().await?.state.tree().session(id).is_some();
+        let Executed { revision, .. } = self.execute(TreeCommand::EndSession(id), 0).await?;
+        Ok(Executed { response: exists, revision })
+    }
+}
+
+fn find_held(state: &Snapshot, name: &[u8]) -> (Vec<HeldKey>, u64) {
+    let is_directory = name.last().is_none_or(|&byte| byte == b'/');
+    let mut count = 0;
+    let mut add = |oldest: &mut BTreeSet<HeldKey>, created, key: &[u8], owner| {
+        if is_directory || key.get(name.len()).is_none_or(|&byte| byte == b'/') {
+            count += 1;
+            let key = Bytes::copy_from_slice(&key[..key.len().min(MAX_HELD_KEY_BYTES)]);
+            oldest.insert(HeldKey { created, key, owner, holder: None });
+            if oldest.len() > MAX_HELD {
+                oldest.pop_last();
+            }
+        }
+    };
+    let mut keys = BTreeSet::new();
+    for (created, key, lease) in state.leased_with_prefix(name) {
+        add(&mut keys, created, key, Owner::Lease(lease));
+    }
+    let mut znodes = BTreeSet::new();
+    for node in state.tree().with_prefix(name) {
+        if let Kind::Ephemeral(session) = node.kind() {
+            add(&mut znodes, node.stat().czxid, node.path(), Owner::Session(session));
+        }
+    }
+    (keys.into_iter().chain(znodes).collect(), count)
+}
