@@ -40,7 +40,7 @@ use crate::service::{AuthReadiness, Service, Shared};
 use crate::tasks::auto_compaction::{self, AutoCompaction};
 use crate::tasks::memory_budget::{self, MemoryProbe, Shares};
 use crate::tasks::readiness::{self, OnPhase};
-use crate::tasks::{auth_ready, endings, lost_values, root_user, scrub, secret};
+use crate::tasks::{auth_ready, endings, lost_values, root_user, scrub, secret, space_warnings};
 use crate::watch::dispatcher::Dispatcher;
 
 /// Maximum lease renewals in flight, not counting the first renewal of each keep-alive stream.
@@ -154,6 +154,7 @@ impl Running {
         let writes = WriteAdmission::new();
         let write_window = WriteWindow::new(&writes.0, options.election_timeout);
         let write_rates = Arc::new(WriteRates::default());
+        let (no_space, warnings) = NoSpaceAlarm::new();
         let publisher = Publisher::new(
             state.clone(),
             slot,
@@ -165,18 +166,17 @@ impl Running {
             pool.clone(),
             DelayReporter::new(write_window.clone()),
             write_rates.clone(),
+            no_space.warnings.clone(),
         );
         dispatcher.spawn(&host, report_fault.clone()).map_err(thread_error)?;
         let member = recovered.start(publisher)?;
         let shares = Shares::new(options.memory_budget_bytes);
         let memory = Arc::new(MemoryBudget::new(shares.clients));
         let renewal_policy = Policy::permits(Limit::Renewals, MAX_PIPELINED_RENEWALS, usize::MAX);
+        let connections =
+            Connections::new(options.max_connections, memory.clone(), metrics.connections.clone());
         let service = Service::new(Shared {
-            connections: Connections::new(
-                options.max_connections,
-                memory.clone(),
-                metrics.connections.clone(),
-            ),
+            connections,
             values: ValueReader::new(member.clone(), shares.cache),
             limits: Limits { max_txn_ops: options.max_txn_ops },
             max_request_bytes: options.max_request_bytes,
@@ -209,7 +209,7 @@ impl Running {
             replica_index_limit_bytes: u64::MAX.into(),
             refused_proposals: 0.into(),
             lost_values,
-            no_space: NoSpaceAlarm::default(),
+            no_space,
             memory,
             compaction_hashes,
             watches,
@@ -229,6 +229,7 @@ impl Running {
         ));
         tasks.spawn(lost_values::run(service.clone(), lost_count, publish_lost_values));
         tasks.spawn(endings::run(service.clone(), ending_notices));
+        tasks.spawn(space_warnings::run(service.clone(), warnings));
         spawn_maintenance(&mut tasks, &service, options, report_fault);
         Ok(Running { service, faults, tasks, stopping, tree_updates: Some(tree_updates) })
     }

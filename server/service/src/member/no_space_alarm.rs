@@ -2,15 +2,43 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use tenure_net::LogThrottle;
 use tenure_raft::NodeId;
+use tokio::sync::mpsc;
+
+/// The number of unlogged warnings beyond which further ones are dropped.
+const MAX_WARNINGS: usize = 8;
+
+/// A change in the use of space, which a background task logs with the largest prefixes.
+pub(crate) enum SpaceWarning {
+    QuotaLow {
+        percent: u64,
+    },
+    QuotaHigh {
+        percent: u64,
+    },
+    QuotaExceeded {
+        percent: u64,
+    },
+    IndexFull {
+        limit_bytes: u64,
+    },
+    /// Writes were rejected, which may also be due to full disks.
+    Refused {
+        times: u64,
+    },
+}
 
 /// This member's view of the NOSPACE alarm, which is not part of the replicated state.
 ///
 /// Normally the alarm lists the members that are short of space. After this member has rejected a
 /// write for lack of space, the alarm stays raised until it is disarmed or a put is applied. After
 /// it is disarmed, it stays off until the next rejection or the next put.
-#[derive(Default)]
-pub struct NoSpaceAlarm(Mutex<Latch>);
+pub struct NoSpaceAlarm {
+    latch: Mutex<Latch>,
+    refusals: Mutex<LogThrottle>,
+    pub(crate) warnings: mpsc::Sender<SpaceWarning>,
+}
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Latch {
@@ -23,13 +51,21 @@ enum Latch {
 }
 
 impl NoSpaceAlarm {
+    pub(crate) fn new() -> (NoSpaceAlarm, mpsc::Receiver<SpaceWarning>) {
+        let (warnings, receiver) = mpsc::channel(MAX_WARNINGS);
+        (NoSpaceAlarm { latch: Mutex::default(), refusals: Mutex::default(), warnings }, receiver)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Latch> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Raises the alarm, because a write was rejected for lack of space.
     pub fn raise(&self, status: &tenure_kv::Status) {
         *self.lock() = Latch::Raised(status.operations.puts);
+        if let Some(times) = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).record() {
+            let _ = self.warnings.try_send(SpaceWarning::Refused { times });
+        }
     }
 
     /// Clears a raised alarm, because a write to znodes that needs space has succeeded.

@@ -13,6 +13,7 @@ use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::write_rates::WriteRates;
 use crate::admission::write_window::DelayReporter;
 use crate::member::compaction_hashes::CompactionHashes;
+use crate::member::no_space_alarm::SpaceWarning;
 use crate::member::published_state::PublishedState;
 use crate::member::tree_feed::TreeFeed;
 use crate::watch::ChangesSlot;
@@ -32,6 +33,7 @@ pub(crate) struct Publisher {
     pool: Arc<BlockingPool>,
     delays: DelayReporter,
     rates: Arc<WriteRates>,
+    warnings: mpsc::Sender<SpaceWarning>,
     /// The hash of the limits from which `rates` was last set.
     last_limits: u64,
     /// The usage of the storage quota (low, high or exceeded) that was last logged.
@@ -121,6 +123,7 @@ impl Publisher {
         pool: Arc<BlockingPool>,
         delays: DelayReporter,
         rates: Arc<WriteRates>,
+        warnings: mpsc::Sender<SpaceWarning>,
     ) -> Publisher {
         Publisher {
             state,
@@ -133,6 +136,7 @@ impl Publisher {
             pool,
             delays,
             rates,
+            warnings,
             last_limits: 0,
             last_quota: QuotaUse::Low,
             is_over_budget: false,
@@ -185,11 +189,7 @@ impl Publisher {
         let is_over = store.index_bytes()
             > limit_bytes - if self.is_over_budget { limit_bytes / 16 } else { 0 };
         if !std::mem::replace(&mut self.is_over_budget, is_over) && is_over {
-            tracing::warn!(
-                limit_bytes,
-                "the index has reached its memory limit; refusing puts. Compact, delete keys, or \
-                 raise --memory-budget-bytes"
-            );
+            let _ = self.warnings.try_send(SpaceWarning::IndexFull { limit_bytes });
         }
     }
 
@@ -206,18 +206,10 @@ impl Publisher {
         if std::mem::replace(&mut self.last_quota, quota_use) == quota_use {
             return;
         }
-        match quota_use {
-            QuotaUse::Low => tracing::info!(percent, "quota usage is back to normal"),
-            QuotaUse::High => tracing::warn!(
-                percent,
-                "quota nearly exceeded; compact, delete keys, or raise --quota-backend-bytes"
-            ),
-            QuotaUse::Exceeded => {
-                tracing::warn!(
-                    percent,
-                    "quota exceeded; raised the NOSPACE alarm and refusing puts"
-                );
-            }
-        }
+        let _ = self.warnings.try_send(match quota_use {
+            QuotaUse::Low => SpaceWarning::QuotaLow { percent },
+            QuotaUse::High => SpaceWarning::QuotaHigh { percent },
+            QuotaUse::Exceeded => SpaceWarning::QuotaExceeded { percent },
+        });
     }
 }

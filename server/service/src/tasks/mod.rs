@@ -9,3 +9,4 @@ pub(crate) mod readiness;
 pub(crate) mod root_user;
 pub(crate) mod scrub;
 pub(crate) mod secret;
+pub(crate) mod space_warnings;
