@@ -37,7 +37,9 @@ fn main() -> ExitCode {
     match command {
         Command::Serve(arguments) => serve::main(&arguments),
         Command::Dev(arguments) => dev::main(&arguments),
-        Command::Client(command) => tenure_ctl::main(command, |it| Box::pin(restore::restore(it))),
+        Command::Client(command) => {
+            tenure_ctl::main(command, |it| Box::pin(restore::restore(it)), restore::usage)
+        }
         #[cfg(feature = "bench")]
         Command::Bench(command) => tenure_bench::main(command),
         #[cfg(feature = "lab")]

@@ -1,9 +1,11 @@
-//! `snapshot restore`: creates the data directory of a new member from a snapshot file.
+//! The commands that load a snapshot file: `snapshot restore`, and `du --snapshot`.
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::path::Path;
 
 use clap::{Args, Command, FromArgMatches};
+use tenure_api::pb::tenurepb::{UsageRequest, UsageResponse};
 use tenure_ctl::{MemberArguments, RestoreArguments};
 use tenure_server::{Config, RestoreOptions};
 
@@ -24,6 +26,15 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     tenure_server::restore(&config, file, options).await.map_err(|error| error.to_string())?;
     print_next_step(&config);
     Ok(())
+}
+
+/// Reports the largest prefixes of a snapshot file, or of a copy of etcd's database.
+pub(crate) fn usage(path: &Path, request: &UsageRequest) -> Result<UsageResponse, String> {
+    let file = File::open(path).map_err(|error| error.to_string())?;
+    let options =
+        RestoreOptions { skip_hash_check: true, keep_revisions: true, ..RestoreOptions::default() };
+    let (machine, _) = tenure_server::read_snapshot(file, options).map_err(|it| it.to_string())?;
+    Ok(tenure_server::usage_of(&machine.store().snapshot(), request))
 }
 
 /// Returns the configuration that `serve` would have with the same flags.

@@ -1,8 +1,9 @@
 //! The client commands, with etcdctl's arguments, output and exit codes: `put get del txn compact`,
 //! `watch lease lock elect`, `status members hash endpoint member move-leader`,
-//! `alarm defrag snapshot`, `check make-mirror`, `auth user role`.
+//! `alarm defrag snapshot`, `check make-mirror`, `auth user role`. Tenure adds
+//! `top du who audit kill quota`.
 //!
-//! The commands work with any server of the etcd v3 API. Two things differ from etcdctl: an
+//! etcdctl's commands work with any server of the etcd v3 API. Two things differ from etcdctl: an
 //! endpoint without a listening server is reported at once instead of after the command's timeout,
 //! and errors say what to do next.
 //!
@@ -36,6 +37,8 @@ use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use commands::admin;
+pub use commands::admin::du::SnapshotUsage;
 pub use commands::key_restore::KeyRestore;
 pub use commands::restore::{MemberArguments, RestoreArguments};
 pub use options::Format;
@@ -93,6 +96,17 @@ pub enum ClientCommand {
     Members(WithOptions<commands::cluster::MembersArguments>),
     /// Hash each endpoint's keys and their history, to compare them
     Hash(WithOptions<commands::cluster::HashArguments>),
+    /// Rank the clients, users and prefixes of the whole cluster by their recent load
+    Top(WithOptions<admin::top::TopArguments>),
+    /// Show the prefixes and subtrees that take the most space, live and in the history
+    Du(WithOptions<admin::du::DuArguments>),
+    /// Show the clients that hold or wait for a lock, a leased key or an ephemeral znode
+    Who(WithOptions<admin::clients::WhoArguments>),
+    /// Close a client's connections, or end its ZooKeeper session
+    Kill(WithOptions<admin::clients::KillArguments>),
+    /// Limit the size of a prefix, or the write rate of a user
+    #[command(subcommand)]
+    Quota(admin::quota::QuotaCommand),
     /// Check the health or the status of each endpoint
     #[command(subcommand)]
     Endpoint(EndpointCommand),
@@ -304,12 +318,12 @@ impl fmt::Display for Failure {
 
 /// Runs a client command, and returns its exit code. Results are printed to standard output, and
 /// errors to standard error.
-pub fn main(command: ClientCommand, restore: Restore) -> ExitCode {
+pub fn main(command: ClientCommand, restore: Restore, usage: SnapshotUsage) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return report(&Failure::new(exit::ERROR, format!("cannot start: {error}"))),
     };
-    match runtime.block_on(run(command, restore)) {
+    match runtime.block_on(run(command, restore, usage)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => report(&failure),
     }
@@ -322,7 +336,11 @@ fn report(failure: &Failure) -> ExitCode {
     ExitCode::from(failure.exit_code)
 }
 
-async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
+async fn run(
+    command: ClientCommand,
+    restore: Restore,
+    usage: SnapshotUsage,
+) -> Result<(), Failure> {
     match command {
         ClientCommand::Put(put) => commands::kv::put(&put.options, put.arguments).await,
         ClientCommand::Get(get) => commands::kv::get(&get.options, get.arguments).await,
@@ -349,27 +367,13 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         ClientCommand::Endpoint(EndpointCommand::Health(health)) => {
             commands::cluster::health(&health.options, &health.arguments).await
         }
-        ClientCommand::Members(members) | ClientCommand::Member(MemberCommand::List(members)) => {
-            commands::cluster::members(&members.options, &members.arguments).await
-        }
-        ClientCommand::Member(MemberCommand::Add(add)) => {
-            commands::members::add(&add.options, &add.arguments).await
-        }
-        ClientCommand::Member(MemberCommand::Remove(remove)) => {
-            commands::members::remove(&remove.options, &remove.arguments).await
-        }
-        ClientCommand::Member(MemberCommand::Update(update)) => {
-            commands::members::update(&update.options, &update.arguments).await
-        }
-        ClientCommand::Member(MemberCommand::SetPriority(set)) => {
-            commands::members::set_priority(&set.options, &set.arguments).await
-        }
-        ClientCommand::Member(MemberCommand::Promote(promote)) => {
-            commands::members::promote(&promote.options, &promote.arguments).await
-        }
-        ClientCommand::Member(MemberCommand::Replace(replace)) => {
-            commands::members::replace(&replace.options, &replace.arguments).await
-        }
+        ClientCommand::Members(members) => run_member(MemberCommand::List(members)).await,
+        ClientCommand::Member(command) => run_member(command).await,
+        ClientCommand::Top(top) => admin::top::top(&top.options, &top.arguments).await,
+        ClientCommand::Du(du) => admin::du::du(&du.options, &du.arguments, usage).await,
+        ClientCommand::Who(who) => admin::clients::who(&who.options, &who.arguments).await,
+        ClientCommand::Kill(kill) => admin::clients::kill(&kill.options, &kill.arguments).await,
+        ClientCommand::Quota(command) => admin::quota::run(command).await,
         ClientCommand::Alarm(AlarmCommand::List(list)) => {
             commands::maintenance::list_alarms(&list.options).await
         }
@@ -407,6 +411,19 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         ClientCommand::Hash(hash) | ClientCommand::Endpoint(EndpointCommand::Hash(hash)) => {
             commands::cluster::hash(&hash.options, &hash.arguments).await
         }
+    }
+}
+
+async fn run_member(command: MemberCommand) -> Result<(), Failure> {
+    use commands::{cluster, members};
+    match command {
+        MemberCommand::List(it) => cluster::members(&it.options, &it.arguments).await,
+        MemberCommand::Add(it) => members::add(&it.options, &it.arguments).await,
+        MemberCommand::Remove(it) => members::remove(&it.options, &it.arguments).await,
+        MemberCommand::Update(it) => members::update(&it.options, &it.arguments).await,
+        MemberCommand::SetPriority(it) => members::set_priority(&it.options, &it.arguments).await,
+        MemberCommand::Promote(it) => members::promote(&it.options, &it.arguments).await,
+        MemberCommand::Replace(it) => members::replace(&it.options, &it.arguments).await,
     }
 }
 

@@ -1,5 +1,6 @@
 //! The client commands, with one module for each group of related commands.
 
+pub(crate) mod admin;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod key_restore;

@@ -27,6 +27,7 @@ use crate::{Failure, exit};
 
 pub(crate) use leases::LeasePrinter;
 pub(crate) use snapshots::SnapshotPrinter;
+pub(crate) use table::size;
 pub(crate) use users::{UserPrinter, range};
 pub(crate) use watch::WatchPrinter;
 

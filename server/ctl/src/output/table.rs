@@ -106,7 +106,7 @@ pub(super) fn member_rows(response: &MemberListResponse) -> Vec<[String; 6]> {
 
 /// Formats a size in decimal units (powers of 1000), with one decimal place below ten (`2.1 GB`)
 /// and none from ten on (`16 kB`).
-pub(super) fn size(bytes: i64) -> String {
+pub(crate) fn size(bytes: i64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let bytes = bytes.max(0) as u64;
     if bytes < 10 {

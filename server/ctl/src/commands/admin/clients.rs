@@ -1,0 +1,104 @@
+//! The commands `who`, which finds the holder of a lock, and `kill`, which stops a client.
+
+use std::ffi::OsString;
+
+use bytes::Bytes;
+use tenure_api::pb::tenurepb::{DisconnectRequest, EndSessionRequest, Holder, HoldersRequest};
+
+use super::members::{Admin, Responses, ask_all, ask_any};
+use super::report::{Cell, Report};
+use crate::connection::Kind;
+use crate::options::Options;
+use crate::{Failure, exit};
+
+/// Arguments of `who`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct WhoArguments {
+    /// The name of a lock or an election, or any key or path
+    #[arg(value_name = "NAME")]
+    name: OsString,
+}
+
+/// Arguments of `kill`.
+#[derive(Clone, Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub struct KillArguments {
+    /// Close the connections from IP, from IP:PORT, or with `local` those of Unix sockets
+    #[arg(value_name = "ADDRESS")]
+    address: Option<String>,
+    /// End this ZooKeeper session, and delete its ephemeral znodes
+    #[arg(long, value_name = "HEXADECIMAL ID", value_parser = session_id)]
+    session: Option<i64>,
+}
+
+fn session_id(text: &str) -> Result<i64, std::num::ParseIntError> {
+    u64::from_str_radix(text.strip_prefix("0x").unwrap_or(text), 16).map(|id| id as i64)
+}
+
+/// Runs `tenure who`.
+pub(crate) async fn who(options: &Options, arguments: &WhoArguments) -> Result<(), Failure> {
+    let mut report = Report::new(options)?;
+    let request =
+        HoldersRequest { name: Bytes::copy_from_slice(arguments.name.as_encoded_bytes()) };
+    let Responses { received, completeness } =
+        ask_all(options, async |mut admin: Admin| admin.holders(request.clone()).await).await?;
+    let (_, listed) = &received[0];
+    if listed.holders.is_empty() {
+        let name = arguments.name.display();
+        return Err(Failure::new(
+            exit::ERROR,
+            format!("no key with a lease, and no ephemeral znode, is at or below {name}"),
+        ));
+    }
+    let row = |held: &Holder| {
+        let known = received.iter().flat_map(|(member, it)| {
+            it.holders.iter().map(move |holder| (member.as_str(), holder))
+        });
+        let known = known.filter(|(_, it)| (it.lease, it.session) == (held.lease, held.session));
+        let known = known.filter_map(|(member, it)| Some((it.recency, member, it.client.clone()?)));
+        let (_, member, client) = known.max_by_key(|(recency, ..)| *recency).unwrap_or_default();
+        let (key, owner) = if held.session == 0 {
+            ("key", ("lease", Cell::Text(format!("{:016x}", held.lease))))
+        } else {
+            ("znode", ("session", Cell::Text(format!("{:#x}", held.session))))
+        };
+        vec![
+            (key, Cell::name(&held.key)),
+            owner,
+            ("client", Cell::name(client.address)),
+            ("user", Cell::name(client.user)),
+            ("member", Cell::name(member)),
+        ]
+    };
+    report.table("keys", listed.holders.iter().filter(|it| it.session == 0).map(row));
+    report.table("znodes", listed.holders.iter().filter(|it| it.session != 0).map(row));
+    report.field("count", listed.count);
+    if listed.count > 1 {
+        report
+            .say(format!("{} in all, oldest first. The oldest of a lock holds it.", listed.count));
+    }
+    report.print().and(completeness)
+}
+
+/// Runs `tenure kill`.
+pub(crate) async fn kill(options: &Options, arguments: &KillArguments) -> Result<(), Failure> {
+    let mut report = Report::new(options)?;
+    if let Some(session) = arguments.session {
+        let end = async |mut admin: Admin| admin.end_session(EndSessionRequest { session }).await;
+        ask_any(options, Kind::Write, end).await?;
+        report.say(format!("Ended session {session:#x}"));
+        report.field("session", format!("{session:#x}"));
+        return report.print();
+    }
+    let request = DisconnectRequest { address: arguments.address.clone().unwrap_or_default() };
+    let Responses { received, completeness } =
+        ask_all(options, async |mut admin: Admin| admin.disconnect(request.clone()).await).await?;
+    let closed: u64 = received.iter().map(|(_, response)| response.closed).sum();
+    if closed == 0 {
+        completeness?;
+        return Err(Failure::new(exit::ERROR, format!("{} has no connection", request.address)));
+    }
+    report.say(format!("Closed {closed} connection(s) from {}", request.address));
+    report.field("closed", closed);
+    report.print().and(completeness)
+}

@@ -1,0 +1,10 @@
+//! The commands that find and limit clients: `top`, `du`, `who`, `audit`, `kill` and `quota`.
+//!
+//! etcdctl has no counterpart. Only `du` also works with etcd.
+
+pub(crate) mod clients;
+pub(crate) mod du;
+mod members;
+pub(crate) mod quota;
+mod report;
+pub(crate) mod top;

@@ -1,0 +1,217 @@
+//! The command `quota`, which limits the size of a prefix, or the write rate of a user.
+
+use std::ffi::OsString;
+
+use bytes::Bytes;
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb::AuthUserGetRequest;
+use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
+use tenure_api::pb::tenurepb::quota::Kind as QuotaKind;
+use tenure_api::pb::tenurepb::{
+    ListQuotasRequest, Quota, SetQuotaRequest, UsageEntry, UsageRequest,
+};
+
+use super::members::{Admin, ask_any};
+use super::report::{Cell, Report};
+use crate::commands::users::NoArguments;
+use crate::connection::{self, Kind};
+use crate::options::Options;
+use crate::{Failure, WithOptions, exit};
+
+/// The subcommands of `quota`.
+#[derive(Debug, clap::Subcommand)]
+pub enum QuotaCommand {
+    /// Limit the number and the size of the current keys with a prefix
+    Set(WithOptions<SetArguments>),
+    /// Limit the writes per second of a user, at each member
+    SetRate(WithOptions<RateArguments>),
+    /// Remove the quota of a prefix
+    Remove(WithOptions<NameArguments>),
+    /// Remove the write rate of a user
+    RemoveRate(WithOptions<NameArguments>),
+    /// List the quotas with their usage, and the write rates
+    List(WithOptions<NoArguments>),
+}
+
+/// Arguments of `quota set`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct SetArguments {
+    /// The prefix, whose previous limits are replaced
+    prefix: OsString,
+    /// The maximum number of keys
+    #[arg(long, value_name = "COUNT", required_unless_present = "bytes")]
+    keys: Option<u64>,
+    /// The maximum size of the keys and their values, such as 500MB or 2GiB
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    bytes: Option<u64>,
+    /// Set the quota even if the prefix has only znodes, which it does not limit
+    #[arg(long)]
+    force: bool,
+}
+
+/// Arguments of `quota set-rate`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct RateArguments {
+    /// The user; for ZooKeeper's clients sasl:NAME, x509:SUBJECT or digest:NAME
+    name: String,
+    /// The maximum number of writes per second
+    #[arg(long, value_name = "COUNT", required_unless_present = "bytes")]
+    writes: Option<u64>,
+    /// The maximum size of the writes per second, such as 1MB
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    bytes: Option<u64>,
+    /// Set the rate even if there is no such user, as for the common name of a certificate
+    #[arg(long)]
+    force: bool,
+}
+
+/// Arguments of `quota remove` and `quota remove-rate`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct NameArguments {
+    /// The prefix or the user
+    name: OsString,
+}
+
+/// Parses a number of bytes with an optional decimal or binary unit.
+fn size(text: &str) -> Result<u64, &'static str> {
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit = text[number.len()..].to_ascii_lowercase();
+    let factor: u64 = match unit.strip_suffix('b').unwrap_or(&unit) {
+        "" => 1,
+        "k" => 1_000,
+        "m" => 1_000_000,
+        "g" => 1_000_000_000,
+        "ki" => 1 << 10,
+        "mi" => 1 << 20,
+        "gi" => 1 << 30,
+        _ => return Err("expected one of the units kB, MB, GB, KiB, MiB and GiB"),
+    };
+    number
+        .trim()
+        .parse()
+        .ok()
+        .and_then(|it| factor.checked_mul(it))
+        .ok_or("expected a whole number")
+}
+
+/// Runs `tenure quota`.
+pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
+    let named = |kind: QuotaKind, name: OsString| Quota {
+        kind: kind.into(),
+        name: name.into_encoded_bytes().into(),
+        ..Quota::default()
+    };
+    match command {
+        QuotaCommand::Set(WithOptions { arguments, options }) => {
+            let quota = named(QuotaKind::Prefix, arguments.prefix);
+            if !arguments.force {
+                refuse_znodes(&options, quota.name.clone()).await?;
+            }
+            set(&options, Quota { max_count: arguments.keys, max_bytes: arguments.bytes, ..quota })
+                .await
+        }
+        QuotaCommand::SetRate(WithOptions { arguments, options }) => {
+            if !arguments.force {
+                require_user(&options, &arguments.name).await?;
+            }
+            let quota = named(QuotaKind::User, arguments.name.into());
+            set(
+                &options,
+                Quota { max_count: arguments.writes, max_bytes: arguments.bytes, ..quota },
+            )
+            .await
+        }
+        QuotaCommand::Remove(it) => {
+            set(&it.options, named(QuotaKind::Prefix, it.arguments.name)).await
+        }
+        QuotaCommand::RemoveRate(it) => {
+            set(&it.options, named(QuotaKind::User, it.arguments.name)).await
+        }
+        QuotaCommand::List(it) => {
+            let report = Report::new(&it.options)?;
+            show(report, &list(&it.options).await?, "There are no quotas and no write rates.")
+        }
+    }
+}
+
+async fn refuse_znodes(options: &Options, prefix: Bytes) -> Result<(), Failure> {
+    let request = UsageRequest { prefix, ..UsageRequest::default() };
+    let usage =
+        ask_any(options, Kind::Read, async |mut admin: Admin| admin.usage(request.clone()).await)
+            .await?;
+    let has_any = |entries: &[UsageEntry]| entries.first().is_some_and(|total| total.keys > 0);
+    if has_any(&usage.znodes) && !has_any(&usage.keys) {
+        let message = "this prefix has only znodes, and this command limits only keys\n\
+                       Use zkCli's setquota for znodes, or --force to limit future keys.";
+        return Err(Failure::new(exit::ERROR, message));
+    }
+    Ok(())
+}
+
+async fn require_user(options: &Options, name: &str) -> Result<(), Failure> {
+    if ["sasl:", "x509:", "digest:"].iter().any(|scheme| name.starts_with(scheme)) {
+        return Ok(());
+    }
+    let exists = async |connection| match AuthClient::new(connection)
+        .user_get(AuthUserGetRequest { name: name.into() })
+        .await
+    {
+        Err(status) if ApiError::from_message(status.message()) == Some(ApiError::UserNotFound) => {
+            Ok(false)
+        }
+        result => result.map(|_| true),
+    };
+    if connection::request(options, Kind::Read, exists).await? {
+        return Ok(());
+    }
+    let hint = "Use the name that `tenure top` shows, or --force for a certificate without a user.";
+    Err(Failure::new(exit::ERROR, format!("there is no user {name}\n{hint}")))
+}
+
+async fn set(options: &Options, quota: Quota) -> Result<(), Failure> {
+    let report = Report::new(options)?;
+    let request = SetQuotaRequest { quota: Some(quota.clone()) };
+    ask_any(options, Kind::Write, async |mut admin: Admin| admin.set_quota(request.clone()).await)
+        .await?;
+    let mut quotas = list(options).await?;
+    quotas.retain(|it| it.kind == quota.kind && it.name == quota.name);
+    show(report, &quotas, "Removed")
+}
+
+async fn list(options: &Options) -> Result<Vec<Quota>, Failure> {
+    let list = async |mut admin: Admin| admin.list_quotas(ListQuotasRequest {}).await;
+    Ok(ask_any(options, Kind::Read, list).await?.quotas)
+}
+
+fn show(mut report: Report, quotas: &[Quota], if_empty: &str) -> Result<(), Failure> {
+    let of_kind = |kind| quotas.iter().filter(move |it| it.kind() == kind);
+    let max_count = |it: &Quota| it.max_count.map_or(Cell::None, Cell::Count);
+    let max_bytes = |it: &Quota| it.max_bytes.map_or(Cell::None, Cell::Bytes);
+    for (kind, table, [name, count, max]) in [
+        (QuotaKind::Prefix, "prefixes", ["prefix", "keys", "max_keys"]),
+        (QuotaKind::Subtree, "subtrees", ["subtree", "znodes", "max_znodes"]),
+    ] {
+        let row = |it: &Quota| {
+            vec![
+                (name, Cell::name(&it.name)),
+                (count, Cell::Count(it.count)),
+                (max, max_count(it)),
+                ("bytes", Cell::Bytes(it.bytes)),
+                ("max_bytes", max_bytes(it)),
+            ]
+        };
+        report.table(table, of_kind(kind).map(row));
+    }
+    let row = |it: &Quota| {
+        vec![
+            ("user", Cell::name(&it.name)),
+            ("writes_per_second", max_count(it)),
+            ("bytes_per_second", max_bytes(it)),
+        ]
+    };
+    report.table("users", of_kind(QuotaKind::User).map(row));
+    if quotas.is_empty() {
+        report.say(if_empty);
+    }
+    report.print()
+}

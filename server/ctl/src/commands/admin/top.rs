@@ -1,0 +1,218 @@
+//! The command `top`, which ranks the clients, users and prefixes of the whole cluster.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::net::SocketAddr;
+
+use tenure_api::pb::tenurepb::{Client, LoadRequest, LoadRow};
+
+use super::members::{Admin, Responses, ask_all};
+use super::report::{Cell, Report, Row};
+use crate::Failure;
+use crate::options::Options;
+
+/// Arguments of `top`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct TopArguments {
+    /// Count only the load on this prefix, of up to three directories
+    #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    prefix: OsString,
+    /// The rankings to show
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', default_value = "client,user,prefix")]
+    by: Vec<Group>,
+    /// The measure to rank by
+    #[arg(long, value_name = "MEASURE", default_value = "requests")]
+    sort: Measure,
+    /// Count only this client: IP, IP:PORT, or a user name
+    #[arg(long, value_name = "CLIENT")]
+    client: Option<String>,
+    /// The number of rows in each ranking
+    #[arg(long, value_name = "COUNT", default_value_t = 10)]
+    limit: usize,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Group {
+    Client,
+    Connection,
+    User,
+    Prefix,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Measure {
+    Requests,
+    Writes,
+    Refused,
+    Bytes,
+    Received,
+    Sent,
+    Watches,
+    Leases,
+}
+
+/// The sum of some rows. Requests and bytes are per second.
+#[derive(Default)]
+struct Total {
+    requests: f64,
+    writes: f64,
+    refused: f64,
+    received: f64,
+    sent: f64,
+    watches: u64,
+    leases: u64,
+}
+
+impl Total {
+    fn add(&mut self, row: &LoadRow, seconds: f64) {
+        self.requests += row.requests as f64 / seconds;
+        self.writes += row.writes as f64 / seconds;
+        self.refused += row.refused as f64 / seconds;
+        self.received += row.received_bytes as f64 / seconds;
+        self.sent += row.sent_bytes as f64 / seconds;
+        self.watches += row.watches;
+        self.leases += row.leases;
+    }
+
+    fn measure(&self, measure: Measure) -> f64 {
+        match measure {
+            Measure::Requests => self.requests,
+            Measure::Writes => self.writes,
+            Measure::Refused => self.refused,
+            Measure::Bytes => self.received + self.sent,
+            Measure::Received => self.received,
+            Measure::Sent => self.sent,
+            Measure::Watches => self.watches as f64,
+            Measure::Leases => self.leases as f64,
+        }
+    }
+
+    fn cells(&self) -> Row {
+        vec![
+            ("requests_per_second", Cell::Rate(self.requests)),
+            ("writes_per_second", Cell::Rate(self.writes)),
+            ("refused_per_second", Cell::Rate(self.refused)),
+            ("received_bytes_per_second", Cell::Bytes(self.received.ceil() as u64)),
+            ("sent_bytes_per_second", Cell::Bytes(self.sent.ceil() as u64)),
+            ("watches", Cell::Count(self.watches)),
+            ("leases", Cell::Count(self.leases)),
+        ]
+    }
+}
+
+/// The columns that identify a row of a ranking, with their values.
+type Labels = Vec<(&'static str, Vec<u8>)>;
+
+impl Group {
+    fn name(self) -> &'static str {
+        match self {
+            Group::Client => "clients",
+            Group::Connection => "connections",
+            Group::User => "users",
+            Group::Prefix => "prefixes",
+        }
+    }
+
+    /// Returns the rows of the ranking towards which a member's row counts.
+    fn labels(self, member: &str, client: &Client, prefix: &[u8]) -> Vec<Labels> {
+        let user = ("user", client.user.clone().into());
+        let protocol = ("protocol", client.protocol.clone().into());
+        match self {
+            Group::Client => vec![vec![("client", host(client).into()), user, protocol]],
+            Group::Connection => {
+                vec![vec![
+                    ("connection", client.address.clone().into()),
+                    user,
+                    protocol,
+                    ("member", member.into()),
+                ]]
+            }
+            Group::User => vec![vec![user]],
+            Group::Prefix if prefix == [0] => vec![vec![("prefix", "(all keys)".into())]],
+            // A prefix includes the load on the prefixes below it.
+            Group::Prefix => (1..=prefix.len())
+                .filter(|&end| end == prefix.len() || end > 1 && prefix[end - 1] == b'/')
+                .map(|end| vec![("prefix", prefix[..end].to_vec())])
+                .collect(),
+        }
+    }
+}
+
+fn host(client: &Client) -> String {
+    match client.address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().to_string(),
+        Err(_) if client.address.is_empty() => "(others)".to_owned(),
+        Err(_) => client.address.clone(),
+    }
+}
+
+/// Returns the prefix by which rows are selected. If no row is as precise as `wanted`, that is the
+/// longest directory above `wanted` that has a row.
+fn resolve<'a>(wanted: &'a [u8], prefixes: impl Iterator<Item = &'a [u8]>) -> &'a [u8] {
+    let shared = prefixes.filter_map(|prefix| {
+        let is_above = prefix.ends_with(b"/") && wanted.starts_with(prefix)
+            || wanted.strip_suffix(b"/") == Some(prefix);
+        if prefix.starts_with(wanted) { Some(wanted) } else { is_above.then_some(prefix) }
+    });
+    shared.max_by_key(|prefix| prefix.len()).unwrap_or(wanted)
+}
+
+/// Runs `tenure top`.
+pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(), Failure> {
+    let mut report = Report::new(options)?;
+    let Responses { received, completeness } =
+        ask_all(options, async |mut admin: Admin| admin.load(LoadRequest {}).await).await?;
+    let prefixes = received.iter().flat_map(|(_, it)| &it.rows).map(|row| &row.prefix[..]);
+    let prefix = resolve(arguments.prefix.as_encoded_bytes(), prefixes);
+    let is_wanted = |it: &&Client| {
+        arguments
+            .client
+            .as_ref()
+            .is_none_or(|name| [&it.address, &host(it), &it.user].contains(&name))
+    };
+    let window_s = received.iter().map(|(_, it)| it.window_ms.div_ceil(1000)).max().unwrap_or(0);
+    let members: Vec<&str> = received.iter().map(|(name, _)| name.as_str()).collect();
+    let shown = tenure_usage::escape(prefix);
+    let scope = if prefix.is_empty() { String::new() } else { format!(" on {shown}") };
+    report.say(format!("The load{scope} in the last {window_s} s, at {}:", members.join(", ")));
+    report.field("prefix", shown);
+    report.field("window_seconds", window_s);
+    report.field("members", members);
+    for group in &arguments.by {
+        let mut totals = BTreeMap::<Labels, Total>::new();
+        for (member, response) in &received {
+            let seconds = response.window_ms.max(1000) as f64 / 1e3;
+            for row in response.rows.iter().filter(|row| row.prefix.starts_with(prefix)) {
+                let Some(client) = row.client.as_ref().filter(is_wanted) else { continue };
+                for labels in group.labels(member, client, &row.prefix) {
+                    totals.entry(labels).or_default().add(row, seconds);
+                }
+            }
+        }
+        if totals.is_empty() {
+            report.say(format!("No {}.", group.name()));
+        }
+        let mut ranking: Vec<_> = totals.into_iter().collect();
+        ranking.sort_by(|(_, a), (_, b)| {
+            b.measure(arguments.sort).total_cmp(&a.measure(arguments.sort))
+        });
+        let row = |(labels, total): (Labels, Total)| {
+            labels
+                .into_iter()
+                .map(|(name, it)| (name, Cell::name(it)))
+                .chain(total.cells())
+                .collect()
+        };
+        report.table(group.name(), ranking.into_iter().take(arguments.limit).map(row));
+    }
+    let rows = received.iter().flat_map(|(_, it)| &it.rows);
+    let above = rows.filter(|it| {
+        (1..prefix.len()).contains(&it.prefix.len())
+            && it.prefix.ends_with(b"/")
+            && prefix.starts_with(&it.prefix)
+    });
+    if let requests @ 1.. = above.map(|row| row.requests).sum::<u64>() {
+        eprintln!("{requests} more requests were counted only for a shorter prefix.");
+    }
+    report.print().and(completeness)
+}
