@@ -102,6 +102,8 @@ pub enum ClientCommand {
     Du(WithOptions<admin::du::DuArguments>),
     /// Show the clients that hold or wait for a lock, a leased key or an ephemeral znode
     Who(WithOptions<admin::clients::WhoArguments>),
+    /// Find who has written or deleted a key or a znode, in the members' audit logs
+    Audit(WithOptions<admin::audit::AuditArguments>),
     /// Close a client's connections, or end its ZooKeeper session
     Kill(WithOptions<admin::clients::KillArguments>),
     /// Limit the size of a prefix, or the write rate of a user
@@ -372,6 +374,7 @@ async fn run(
         ClientCommand::Top(top) => admin::top::top(&top.options, &top.arguments).await,
         ClientCommand::Du(du) => admin::du::du(&du.options, &du.arguments, usage).await,
         ClientCommand::Who(who) => admin::clients::who(&who.options, &who.arguments).await,
+        ClientCommand::Audit(audit) => admin::audit::audit(&audit.options, &audit.arguments),
         ClientCommand::Kill(kill) => admin::clients::kill(&kill.options, &kill.arguments).await,
         ClientCommand::Quota(command) => admin::quota::run(command).await,
         ClientCommand::Alarm(AlarmCommand::List(list)) => {

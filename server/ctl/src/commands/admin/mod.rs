@@ -2,6 +2,7 @@
 //!
 //! etcdctl has no counterpart. Only `du` also works with etcd.
 
+pub(crate) mod audit;
 pub(crate) mod clients;
 pub(crate) mod du;
 mod members;

@@ -1,0 +1,175 @@
+//! The command `audit`, which finds the writes of a key in the members' audit logs.
+//!
+//! A text search cannot do that: a range delete does not name its keys, and the keys that go with a
+//! lease or session are in another line than the request that has ended it.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+
+use serde_json::Value;
+use tenure_usage::unescape;
+
+use super::report::{Cell, Report, Row};
+use crate::options::Options;
+use crate::{Failure, exit};
+
+const DELETIONS: [&str; 3] = ["DeleteRange", "Unlock", "delete"];
+const OTHER_WRITES: [&str; 5] = ["Put", "put", "create", "setData", "setACL"];
+/// The results with which a write was executed, or may have been.
+const EFFECTIVE: [&str; 6] =
+    ["OK", "Canceled", "DeadlineExceeded", "Unavailable", "DataLoss", "ConnectionLoss"];
+
+/// Arguments of `audit`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct AuditArguments {
+    /// The key, or the path of the znode
+    #[arg(value_name = "KEY")]
+    name: OsString,
+    /// The audit logs of all members, with their rotated files
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// Match all keys and paths that begin with KEY
+    #[arg(long)]
+    prefix: bool,
+    /// Show only deletions
+    #[arg(long)]
+    deleted: bool,
+    /// The number of writes to show, counted from the latest
+    #[arg(long, value_name = "COUNT", default_value_t = 20)]
+    limit: usize,
+}
+
+fn text<'a>(line: &'a Value, field: &str) -> &'a str {
+    line[field].as_str().unwrap_or_default()
+}
+
+/// Whether a line is about the end of a lease, a session or a znode. All members write those.
+fn is_ending(line: &Value) -> bool {
+    ["Ended", "Expired"].iter().any(|suffix| text(line, "call").ends_with(suffix))
+}
+
+impl AuditArguments {
+    /// Returns the first write of a line that matches.
+    fn find<'a>(&self, line: &'a Value) -> Option<&'a Value> {
+        if !EFFECTIVE.contains(&text(line, "result")) || line["deleted"] == 0 {
+            return None;
+        }
+        match line["writes"].as_array() {
+            Some(writes) => writes.iter().find(|write| self.matches(text(write, "op"), write)),
+            None => self.matches(text(line, "call"), line).then_some(line),
+        }
+    }
+
+    fn matches(&self, operation: &str, write: &Value) -> bool {
+        let wanted = self.name.as_encoded_bytes();
+        let key = unescape(text(write, "key"));
+        let end = unescape(text(write, "range_end"));
+        let is_within = *key <= *wanted && (end == [0] || *wanted < *end);
+        (DELETIONS.contains(&operation) || !self.deleted && OTHER_WRITES.contains(&operation))
+            && (key == wanted || is_within || self.prefix && key.starts_with(wanted))
+    }
+
+    /// Calls `visit` with each line of each file; with `null` for a line that is not JSON.
+    fn for_each_line(&self, mut visit: impl FnMut(Value)) -> Result<(), Failure> {
+        for path in &self.files {
+            let failed = |error| Failure::new(exit::ERROR, format!("{}: {error}", path.display()));
+            for line in BufReader::new(File::open(path).map_err(failed)?).split(b'\n') {
+                visit(serde_json::from_slice(&line.map_err(failed)?).unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Runs `tenure audit`.
+pub(crate) fn audit(options: &Options, arguments: &AuditArguments) -> Result<(), Failure> {
+    let mut report = Report::new(options)?;
+    let mut found = BTreeMap::<(String, u64), Value>::new();
+    let mut count = 0;
+    let mut gaps = 0_u64;
+    arguments.for_each_line(|mut line| {
+        gaps += u64::from(!line.is_object() || line["call"] == "AuditGap");
+        let Some(write) = arguments.find(&line).cloned() else { return };
+        for field in ["key", "range_end"] {
+            line[field] = write[field].clone();
+        }
+        line["operation"] = write.get("op").unwrap_or(&write["call"]).clone();
+        line["writes"] = Value::Null;
+        // A member that was down logs an ending late, so the earliest line has the right time.
+        let is_same = |other: &Value| ["call", "revision"].iter().all(|it| other[it] == line[it]);
+        if is_ending(&line) {
+            found.retain(|(time, _), other| !is_same(other) || **time <= *text(&line, "time"));
+            if found.values().any(is_same) {
+                return;
+            }
+        }
+        count += 1;
+        found.insert((text(&line, "time").to_owned(), count), line);
+        if found.len() > arguments.limit.max(1) {
+            found.pop_first();
+        }
+    })?;
+    if gaps > 0 {
+        eprintln!("The files have {gaps} gaps or unreadable lines, so writes may be missing.");
+    }
+    if found.is_empty() {
+        let message = "no such write is in these files; each member logs only its own clients";
+        return Err(Failure::new(exit::ERROR, message));
+    }
+    let mut endings: Vec<&mut Value> = found.values_mut().filter(|it| is_ending(it)).collect();
+    if !endings.is_empty() {
+        arguments
+            .for_each_line(|line| endings.iter_mut().for_each(|ending| attribute(ending, &line)))?;
+    }
+    report.table("writes", found.values().map(row));
+    report.field("gaps", gaps);
+    report.print()
+}
+
+/// Copies the client of `line` to an ending, if that client has caused it.
+fn attribute(ending: &mut Value, line: &Value) {
+    let is_related = ["lease", "session"].iter().all(|field| ending[field] == line[field]);
+    if !is_related || line["address"].is_null() || !EFFECTIVE.contains(&text(line, "result")) {
+        return;
+    }
+    // The id of a lease can be used again.
+    let is_same_write = line["revision"].is_null() || line["revision"] == ending["revision"];
+    let fields: &[&str] = match (text(ending, "call"), text(line, "call")) {
+        ("LeaseEnded", "LeaseRevoke") if !is_same_write => return,
+        ("LeaseEnded", "LeaseRevoke") | ("SessionEnded", "closeSession" | "EndSession") => {
+            &["call", "address", "user", "member"]
+        }
+        (own, other) if own == other && is_same_write => &["address", "user", "member"],
+        // The member that the client used may have restarted, and forgotten it.
+        ("LeaseExpired", "LeaseGrant") | ("SessionExpired", "createSession")
+            if ending["address"].is_null() =>
+        {
+            &["address", "user", "member"]
+        }
+        _ => return,
+    };
+    for field in fields {
+        ending[field] = line[field].clone();
+    }
+}
+
+fn row(line: &Value) -> Row {
+    let cell = |field| Cell::name(unescape(text(line, field)));
+    let is_deletion = DELETIONS.contains(&text(line, "operation"));
+    vec![
+        ("time", cell("time")),
+        ("client", cell("address")),
+        ("user", cell("user")),
+        ("call", cell("call")),
+        ("effect", Cell::name(if is_deletion { "delete" } else { "write" })),
+        ("key", cell("key")),
+        ("range_end", cell("range_end")),
+        ("result", cell("result")),
+        ("revision", line["revision"].as_u64().map_or(Cell::None, Cell::Count)),
+        ("lease_or_session", cell(if line["lease"].is_null() { "session" } else { "lease" })),
+        ("member", cell("member")),
+    ]
+}
