@@ -111,6 +111,20 @@ groups:
         annotations:
           summary: "the continuous backup has a gap"
           description: Some moments cannot be restored; `tenure backup list` shows which. The log of {{ $labels.instance }} says why.
+      - alert: TenureCertificateExpiresSoon
+        # The last 30 days, or the last tenth of a shorter lifetime, as for the warning in the log.
+        expr: (tenure_certificate_expiry_timestamp_seconds{job="tenure"} - time() >= 0) < clamp_max((tenure_certificate_expiry_timestamp_seconds{job="tenure"} - tenure_certificate_start_timestamp_seconds{job="tenure"}) / 10, 30 * 86400)
+        labels: { severity: warning }
+        annotations:
+          summary: "the {{ $labels.use }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: Replace its file, which the member reloads without a restart. The log names the certificate.
+      - alert: TenureCertificateInvalid
+        expr: tenure_certificate_expiry_timestamp_seconds{job="tenure"} < time() or tenure_certificate_start_timestamp_seconds{job="tenure"} > time()
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "the {{ $labels.use }} certificate of {{ $labels.instance }} has expired, or is not valid yet"
+          description: New connections that depend on it fail. The log names the certificate.
       - alert: TenureSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="tenure"}[5m])) > 0.5
         for: 10m

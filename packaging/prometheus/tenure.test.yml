@@ -89,3 +89,26 @@ tests:
         eval_time: 2h
         exp_samples:
           - { labels: '{instance="listed"}', value: 1 }
+  - name: a certificate is reported near the end of its lifetime, and outside it
+    interval: 1m
+    input_series:
+      - { series: 'tenure_certificate_start_timestamp_seconds{job="tenure", instance="31-days-of-years", use="peer"}', values: "-86400000x10" }
+      - { series: 'tenure_certificate_expiry_timestamp_seconds{job="tenure", instance="31-days-of-years", use="peer"}', values: "2678400x10" }
+      - { series: 'tenure_certificate_start_timestamp_seconds{job="tenure", instance="29-days-of-years", use="peer"}', values: "-86400000x10" }
+      - { series: 'tenure_certificate_expiry_timestamp_seconds{job="tenure", instance="29-days-of-years", use="peer"}', values: "2505600x10" }
+      - { series: 'tenure_certificate_start_timestamp_seconds{job="tenure", instance="8-hours-of-24", use="peer"}', values: "-57600x10" }
+      - { series: 'tenure_certificate_expiry_timestamp_seconds{job="tenure", instance="8-hours-of-24", use="peer"}', values: "28800x10" }
+      - { series: 'tenure_certificate_start_timestamp_seconds{job="tenure", instance="2-hours-of-24", use="peer"}', values: "-79200x10" }
+      - { series: 'tenure_certificate_expiry_timestamp_seconds{job="tenure", instance="2-hours-of-24", use="peer"}', values: "7200x10" }
+      - { series: 'tenure_certificate_start_timestamp_seconds{job="tenure", instance="expired", use="peer"}', values: "-86400x10" }
+      - { series: 'tenure_certificate_expiry_timestamp_seconds{job="tenure", instance="expired", use="peer"}', values: "60x10" }
+      - { series: 'tenure_certificate_start_timestamp_seconds{job="tenure", instance="early", use="peer"}', values: "86400x10" }
+      - { series: 'tenure_certificate_expiry_timestamp_seconds{job="tenure", instance="early", use="peer"}', values: "8640000x10" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="TenureCertificateExpiresSoon", instance="29-days-of-years"}', value: 1 }
+          - { labels: '{alertname="TenureCertificateExpiresSoon", instance="2-hours-of-24"}', value: 1 }
+          - { labels: '{alertname="TenureCertificateInvalid", instance="expired"}', value: 1 }
+          - { labels: '{alertname="TenureCertificateInvalid", instance="early"}', value: 1 }

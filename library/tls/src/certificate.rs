@@ -112,6 +112,11 @@ impl Certificate {
         self.common_name.as_deref()
     }
 
+    /// The validity period, from `notBefore` to `notAfter`, in seconds since 1970.
+    pub fn validity_s(&self) -> RangeInclusive<i64> {
+        self.valid_s.clone()
+    }
+
     /// The serial number, as the content of a DER integer.
     pub fn serial_number(&self) -> &[u8] {
         &self.serial_number

@@ -97,6 +97,14 @@ impl Verifier {
         Verifier { policy: Some(policy), ..self }
     }
 
+    /// The certificates that [`Verifier::from_file`] has read; empty for any other verifier.
+    pub fn authorities(&self) -> &[Certificate] {
+        match &self.trust {
+            Trust::These(trusted) => trusted,
+            Trust::System | Trust::Anybody => &[],
+        }
+    }
+
     /// Runs the additional checks of the `Policy`, if one is set, and verifies the certificate
     /// chain. Returns the parsed leaf, or `None` if this verifier accepts every certificate.
     fn verify(

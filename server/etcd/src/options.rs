@@ -1,5 +1,6 @@
 //! The settings of the front end.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +11,16 @@ use tracing::Level;
 /// A callback that sets the minimum level of logged messages.
 pub type OnLogLevel = Arc<dyn Fn(Level) + Send + Sync>;
 
+/// A callback that returns each use of certificates, such as `peer`, with the validity period of
+/// its certificate that expires first, in seconds since 1970.
+pub type ReadValidity = Arc<dyn Fn() -> Vec<(&'static str, RangeInclusive<i64>)> + Send + Sync>;
+
 /// The settings of the etcd front end. Most correspond to flags of etcd.
 pub struct Options {
     /// Called when an operator changes the log level.
     pub on_log_level: OnLogLevel,
+    /// Called at each scrape, for the metrics of the certificates.
+    pub read_validity: ReadValidity,
     /// The storage quota in bytes, or `None` for no limit. The front end only reports it, in the
     /// Status response.
     pub quota_bytes: Option<u64>,

@@ -486,10 +486,15 @@ impl Config {
     }
 
     /// Returns the options for the etcd front end.
-    pub(crate) fn front_end_options(&self, on_log_level: OnLogLevel) -> tenure_etcd::Options {
+    pub(crate) fn front_end_options(
+        &self,
+        on_log_level: OnLogLevel,
+        read_validity: tenure_etcd::ReadValidity,
+    ) -> tenure_etcd::Options {
         let member_dir = self.data_dir.join(MEMBER_DIR);
         tenure_etcd::Options {
             on_log_level,
+            read_validity,
             quota_bytes: self.quota_backend_bytes,
             data_dir: member_dir.join(CHECKPOINT_DIR),
             log_dir: self.wal_dir.clone().unwrap_or_else(|| member_dir.join(LOG_DIR)),

@@ -7,6 +7,7 @@
 #![warn(missing_docs)]
 
 mod backup;
+mod certificates;
 mod config;
 mod error;
 mod flag_names;

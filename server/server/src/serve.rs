@@ -17,6 +17,7 @@ use tenure_zookeeper::{Address, ClientAuth};
 use tokio::task::JoinSet;
 
 use crate::backup::BackupConfig;
+use crate::certificates::MemberCertificates;
 use crate::config::{Config, ConfigError};
 use crate::error::ServeError;
 use crate::listeners;
@@ -152,7 +153,9 @@ async fn run_once(
         predecessor: migration.predecessor(),
         ..config.service_options(jwt, descriptors.clients)
     };
+    let certificates = MemberCertificates::new(client_tls.clone(), recovered.tls().clone());
     let mut running = Running::start(service_options, recovered)?;
+    certificates.start_warnings(&mut running);
     let service = running.service().clone();
     let mut shutdown = pin!(shutdown);
     running.spawn(migration.verifier(&service));
@@ -168,7 +171,7 @@ async fn run_once(
     }
     let late = listeners::for_clients(config, client_tls.as_ref(), |scope| !is_early(scope));
     client_listeners.extend(late.await?);
-    let front_end = config.front_end_options(on_log_level.clone());
+    let front_end = config.front_end_options(on_log_level.clone(), certificates.for_metrics());
     let mut clients = tenure_etcd::serve(service.clone(), &front_end, client_listeners);
     let tree_updates = running.take_tree_updates();
     tenure_zookeeper::serve(
@@ -184,6 +187,14 @@ async fn run_once(
         config.advertise_zookeeper_url.is_some(),
     ));
     start_backup(&mut running, config);
+    log_start(&running, config);
+    running.announce(texts(&config.advertise_client_urls), on_phase.clone());
+    let end = supervise(&mut running, &migration, shutdown, first_panic(&mut clients)).await;
+    let (Ok(cause) | Err(cause)) = end.map(Cause::Fault);
+    stop(running, cause, clients, config.backup.as_ref(), on_phase).await
+}
+
+fn log_start(running: &Running, config: &Config) {
     let identity = running.service().identity();
     tracing::info!(
         version = VERSION,
@@ -195,10 +206,6 @@ async fn run_once(
         "snapshot-catchup-entries" = config.snapshot_catchup_entries,
         "started"
     );
-    running.announce(texts(&config.advertise_client_urls), on_phase.clone());
-    let end = supervise(&mut running, &migration, shutdown, first_panic(&mut clients)).await;
-    let (Ok(cause) | Err(cause)) = end.map(Cause::Fault);
-    stop(running, cause, clients, config.backup.as_ref(), on_phase).await
 }
 
 /// Takes over etcd's data directory, joins an etcd cluster, or completes an interrupted step of a

@@ -79,7 +79,7 @@ async fn every_metric_of_the_dashboard_and_the_alerts_is_exported() {
 
     let bucket = tempfile::tempdir().expect("a directory");
     let url = format!("--backup-url=file://{}", bucket.path().display());
-    let cluster = Cluster::with_flags(1, &[&url, "--backup-unencrypted"]).await;
+    let cluster = Cluster::with_flags(1, &[&url, "--backup-unencrypted", "--peer-auto-tls"]).await;
     let (status, text) = get(cluster.members[0].client_port, "/metrics").await;
     assert_eq!(status, 200);
     let exported: BTreeSet<&str> =

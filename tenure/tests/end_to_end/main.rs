@@ -25,6 +25,7 @@ mod backups;
 mod bad_data;
 mod bad_requests;
 mod bad_start;
+mod certificate_expiry;
 mod client;
 mod cluster;
 mod commands;

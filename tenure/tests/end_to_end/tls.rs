@@ -80,7 +80,7 @@ impl Authority {
 }
 
 /// Returns `--FLAG=DIRECTORY/FILE` for each pair of flag and file name.
-fn files(directory: &Path, flags: &[(&str, &str)]) -> Vec<String> {
+pub(crate) fn files(directory: &Path, flags: &[(&str, &str)]) -> Vec<String> {
     flags
         .iter()
         .map(|(flag, file)| format!("--{flag}={}", directory.join(file).display()))

@@ -18,7 +18,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
 use tenure_tls::Verifier;
-pub use tenure_tls::{TlsError, explain_error};
+pub use tenure_tls::{Certificate, TlsError, explain_error};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use self::files::{Stamp, stamps};
@@ -38,6 +38,18 @@ pub struct Tls {
     loaded: Mutex<Loaded>,
 }
 
+/// The certificates that a [`Tls`] has loaded. A list is empty if its file is not configured.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Certificates {
+    /// The chain for accepted connections, leaf first.
+    pub server: Vec<Certificate>,
+    /// The separate chain for outgoing connections, leaf first.
+    pub client: Vec<Certificate>,
+    /// The trusted CAs, without those of the system.
+    pub authorities: Vec<Certificate>,
+}
+
 /// The current TLS configuration, and the metadata of the files that it was loaded from, which
 /// shows when it must be reloaded.
 struct Loaded {
@@ -55,6 +67,7 @@ struct Contents {
     server: Option<Arc<ServerConfig>>,
     client: Arc<ClientConfig>,
     rules: Arc<Rules>,
+    certificates: Arc<Certificates>,
 }
 
 impl Tls {
@@ -144,6 +157,12 @@ impl Tls {
         loaded.contents.clone()
     }
 
+    /// Returns the certificates that a new connection would use. Files that have changed are
+    /// reloaded first.
+    pub fn certificates(&self) -> Arc<Certificates> {
+        self.contents().certificates.clone()
+    }
+
     /// Performs the server side of a TLS handshake.
     ///
     /// # Errors
@@ -221,6 +240,11 @@ impl Contents {
         };
         let authorities =
             settings.trusted_ca_file.as_deref().map(Verifier::from_file).transpose()?;
+        let certificates = Arc::new(Certificates {
+            server: chain(as_server.as_deref()),
+            client: chain(as_client.as_deref().filter(|_| settings.client_cert_file.is_some())),
+            authorities: authorities.iter().flat_map(Verifier::authorities).cloned().collect(),
+        });
         let rules = Arc::new(Rules::read(settings)?);
         let with_rules = |verifier: Verifier| {
             Arc::new(verifier.strict(protocol.strict_certificates).with_policy(rules.clone()))
@@ -265,8 +289,14 @@ impl Contents {
         // Never resume as a client either, so that the server's certificate is verified on every
         // connection.
         client.resumption = Resumption::disabled();
-        Ok(Contents { server, client: Arc::new(client), rules })
+        Ok(Contents { server, client: Arc::new(client), rules, certificates })
     }
+}
+
+/// Parses the chain of an identity, which was validated when it was loaded.
+fn chain(identity: Option<&CertifiedKey>) -> Vec<Certificate> {
+    let chain = identity.into_iter().flat_map(|identity| &identity.cert);
+    chain.filter_map(|der| Certificate::parse(der).ok()).collect()
 }
 
 #[cfg(test)]

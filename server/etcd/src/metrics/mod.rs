@@ -6,6 +6,7 @@
 //! lists all metrics, and a test keeps that list up to date.
 
 mod calls;
+mod certificates;
 mod exposition;
 mod gauges;
 mod process;
@@ -19,6 +20,7 @@ use tenure_service::Service;
 
 use self::calls::CallMetrics;
 pub(crate) use self::calls::{Call as MeteredCall, Metered};
+use self::certificates::CertificateMetrics;
 pub(crate) use self::exposition::CONTENT_TYPE;
 pub(crate) use self::gauges::ScrapeInput;
 use self::process::ProcessMetrics;
@@ -38,6 +40,7 @@ impl Metrics {
     pub(crate) fn new(service: &Service, options: &Options) -> Arc<Metrics> {
         let member = service.member().metrics();
         let mut registry = Registry::default();
+        registry.register_collector(Box::new(CertificateMetrics(options.read_validity.clone())));
         if !service.host().is_simulated() {
             registry.register_collector(Box::new(ProcessMetrics::new()));
         }
