@@ -1,5 +1,8 @@
-//! `--root-password-file`: a member enables authentication before it serves any client.
+//! `--root-password-file`: a member enables authentication before it serves any client. Also the
+//! recovery from a lost password.
 
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use tenure_api::ApiError;
@@ -10,8 +13,9 @@ use tokio::time::sleep;
 
 use crate::client::Client;
 use crate::cluster::Cluster;
+use crate::commands::tenure_at;
 use crate::users::{FLAGS, auth, get, put, refused, sign_in, with};
-use crate::{eventually, http};
+use crate::{eventually, http, tls};
 
 fn with_password(config: &mut Config) {
     config.root_password = Some("secret".parse().expect("a password"));
@@ -131,4 +135,48 @@ async fn the_file_has_one_line_whose_end_is_dropped() {
     cluster.launch(0);
     cluster.members[0].await_log("ready to serve client requests").await;
     root_token(cluster.members[0].client_port).await;
+}
+
+/// Runs the commands of "A lost root password" in docs/operate/security.md.
+#[tokio::test]
+async fn a_lost_password_is_replaced_as_documented() {
+    let mut cluster = Cluster::with_flags(3, &[FLAGS[0], FLAGS[1]]).await;
+    let port = cluster.members[0].client_port;
+    let other = cluster.members[1].client_port;
+    for words in [&["put", "k", "v"][..], &["user", "add", "root:lost"], &["auth", "enable"]] {
+        tenure_at(&cluster.endpoints(), words, "");
+    }
+    let page = include_str!("../../../docs/operate/security.md");
+    let page = page.replace(":2379", &format!(":{port}")).replace("\\\n", "");
+    let (_, section) = page.split_once("### A lost root password").expect("the section");
+    let mut steps = section.split("```sh\n").skip(1).filter_map(|block| block.lines().next());
+    let mut next_step = || steps.next().expect("a code block");
+    let directory = tempfile::tempdir().expect("a directory");
+    let binaries = Path::new(env!("CARGO_BIN_EXE_tenure")).parent().expect("a directory");
+    let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap_or_default());
+    let shell = |script: &str| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).current_dir(&directory).env_clear().env("PATH", &path);
+        let output = shell.output().expect("it starts");
+        assert!(output.status.success(), "{script}: {output:?}");
+    };
+
+    shell(next_step());
+    cluster.members[0].terminate().await;
+    let mut command = cluster.command(0);
+    command.args(next_step().split_whitespace()).current_dir(&directory);
+    cluster.members[0].launch(command);
+    let flags = [("cacert", "root.pem"), ("cert", "root.pem"), ("key", "root.key")];
+    let flags = tls::files(directory.path(), &flags);
+    eventually("it serves", async || tls::run(port, &["get", "k"], &flags).await.ok()).await;
+    shell(&format!("echo secret | {} --interactive=false", next_step()));
+    cluster.members[0].terminate().await;
+    cluster.launch(0);
+
+    for port in [port, other] {
+        let token = root_token(port).await;
+        let read = Client::new(port).kv.range(with(&token, get("k", "", false))).await;
+        assert_eq!(read.expect("root may read").into_inner().kvs[0].value, "v");
+        assert_eq!(refused(sign_in(port, "root", "lost").await), ApiError::AuthFailed);
+    }
 }
