@@ -2,6 +2,7 @@
 //! environment.
 
 use std::env;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -114,6 +115,12 @@ impl Options {
     pub fn endpoints(&self) -> Result<&[String], Failure> {
         let discovered = self.discovery.endpoints()?;
         Ok(if discovered.is_empty() { &self.endpoints } else { discovered })
+    }
+
+    /// The files of `--cacert`, `--cert` and `--key`, in this order, as far as they are set.
+    pub fn tls_files(&self) -> [Option<PathBuf>; 3] {
+        [&self.tls.authorities, &self.tls.certificate, &self.tls.key]
+            .map(|file| (!file.is_empty()).then(|| file.into()))
     }
 
     /// The user name and password to authenticate with; `None` if no user is named. Prompts once

@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use tenure_net::socket;
 use tenure_net::tls::{self, Stream, Tls};
-use tenure_store::znodes::{Code, ImportStep, Stat};
+use tenure_store::znodes::{Code, ImportStep, Kind, Node, Stat};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::options::Address;
 use crate::permission::Permission;
-use crate::wire::jute::{Reader, put_bytes, put_frame, put_list};
+use crate::wire::jute::{Reader, put_acl_entry, put_bytes, put_frame, put_list, put_nullable};
 use crate::wire::opcode;
 
 const SESSION_TIMEOUT_MS: i32 = 10_000;
@@ -153,7 +153,12 @@ impl Client {
     /// Fails if the server rejects the request, for example because the znode does not exist, or if
     /// the connection fails.
     pub async fn get(&mut self, path: &str) -> Result<(Bytes, Stat), ClientError> {
-        self.read(opcode::GET_DATA, path, |reader| Some((reader.bytes()?, reader.stat()?))).await
+        self.get_nullable(path).await.map(|(data, stat)| (data.unwrap_or_default(), stat))
+    }
+
+    /// Returns a znode's data, or `None` for null, and its metadata. Fails as [`Client::get`] does.
+    pub async fn get_nullable(&mut self, path: &str) -> Result<(Option<Bytes>, Stat), ClientError> {
+        self.read(opcode::GET_DATA, path, |reader| Some((reader.nullable()?, reader.stat()?))).await
     }
 
     /// Returns a znode's metadata.
@@ -220,6 +225,27 @@ impl Client {
         self.call(opcode::CREATE, &put, text).await
     }
 
+    /// Creates a znode with the path, data, ACL and kind of `node`. An ephemeral copy belongs to
+    /// this session. Fails as [`Client::create`] does.
+    pub async fn create_copy(&mut self, node: &Node) -> Result<(), ClientError> {
+        let (opcode, flags) = match node.kind() {
+            Kind::Persistent => (opcode::CREATE, 0),
+            Kind::Ephemeral(_) => (opcode::CREATE, 1),
+            Kind::Container => (opcode::CREATE_CONTAINER, 4),
+            Kind::Ttl(_) => (opcode::CREATE_TTL, 5),
+        };
+        let put = |out: &mut Vec<u8>| {
+            put_bytes(node.path(), out);
+            put_nullable(node.data(), out);
+            put_list(node.acl(), out, put_acl_entry);
+            out.put_i32(flags);
+            if let Kind::Ttl(ttl_ms) = node.kind() {
+                out.put_i64(ttl_ms);
+            }
+        };
+        self.call(opcode, &put, |_| Some(())).await
+    }
+
     /// Replaces a znode's data, and returns the new metadata. Fails unless `version` is the znode's
     /// current version or -1.
     pub async fn set(
@@ -228,9 +254,19 @@ impl Client {
         data: &[u8],
         version: i32,
     ) -> Result<Stat, ClientError> {
+        self.set_nullable(path, Some(data), version).await
+    }
+
+    /// Replaces a znode's data, with null for `None`. Fails as [`Client::set`] does.
+    pub async fn set_nullable(
+        &mut self,
+        path: &str,
+        data: Option<&[u8]>,
+        version: i32,
+    ) -> Result<Stat, ClientError> {
         let put = |out: &mut Vec<u8>| {
             put_bytes(path.as_bytes(), out);
-            put_bytes(data, out);
+            put_nullable(data, out);
             out.put_i32(version);
         };
         self.call(opcode::SET_DATA, &put, Reader::stat).await

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use tenure_store::znodes::perms;
+use tenure_store::znodes::{AclEntry, perms};
 
 const LETTERS: [(char, i32); 5] = [
     ('c', perms::CREATE),
@@ -20,6 +20,13 @@ pub struct Permission {
     pub(crate) perms: i32,
     pub(crate) scheme: String,
     pub(crate) id: String,
+}
+
+impl From<AclEntry<'_>> for Permission {
+    fn from(AclEntry { perms, scheme, id }: AclEntry<'_>) -> Permission {
+        let id = String::from_utf8_lossy(id).into_owned();
+        Permission { perms, scheme: scheme.name().to_owned(), id }
+    }
 }
 
 impl FromStr for Permission {

@@ -1,55 +1,62 @@
-//! `tenure backup log`: prints one line for each change of a key while the backup is replayed.
+//! `tenure backup log`: prints one line for each change of a key or a znode while the backup is
+//! replayed.
 
 use std::fmt::Write;
 
 use tenure_backup::{Observer, Timestamp};
 use tenure_kv::Kv;
 use tenure_raft::{Entry, Payload};
-use tenure_store::{Caller, CallerCommand, Command, EventKind, LeaseCommand};
+use tenure_store::{Caller, CallerCommand, Command, EventKind, LeaseCommand, Store};
 
+use super::znode_changes;
 use crate::stdout;
 
-/// Maximum changes printed for one revision. Further changes are only counted.
+/// Maximum changes printed for one revision or zxid. Further changes are only counted.
 const MAX_LINES: usize = 10;
 
-/// An observer for the replay of a backup. It prints the changes to keys with a given prefix, from
-/// a given time on.
+/// An observer for the replay of a backup. It prints the changes to keys and znodes with a given
+/// prefix, from a given time on.
 pub(super) struct ChangeLog<'a> {
     prefix: &'a [u8],
     from: Timestamp,
     /// The store's revision before the next entry is applied.
     revision: i64,
+    /// A fork of the store before the next entry is applied; `None` until the first ZooKeeper
+    /// session, because a fork makes the replay copy what it changes.
+    before: Option<Store>,
+    has_changes: bool,
     text: String,
 }
 
 impl ChangeLog<'_> {
     pub(super) fn new(prefix: &[u8], from: Timestamp) -> ChangeLog<'_> {
-        ChangeLog { prefix, from, revision: 0, text: String::new() }
+        ChangeLog {
+            prefix,
+            from,
+            revision: 0,
+            before: None,
+            has_changes: false,
+            text: String::new(),
+        }
     }
 
-    fn flush(&mut self) {
-        // A write fails when the reader has closed the pipe, as `| head` does.
-        let _ = stdout::write(std::mem::take(&mut self.text));
-    }
-}
-
-impl Observer<Kv> for ChangeLog<'_> {
-    fn on_loaded(&mut self, machine: &Kv) {
-        self.revision = machine.store().revision();
+    /// Whether any change has matched the prefix and the time.
+    pub(super) fn has_changes(&self) -> bool {
+        self.has_changes
     }
 
-    fn on_progress(&mut self, _: usize, _: usize) {
-        self.flush();
+    fn remember(&mut self, store: &Store) {
+        self.revision = store.revision();
+        self.before = store.tree().is_used().then(|| store.fork());
     }
 
-    fn on_applied(&mut self, entry: &Entry, time: Timestamp, machine: &Kv) {
-        let before = std::mem::replace(&mut self.revision, machine.store().revision());
-        if before == self.revision || time < self.from {
+    fn add_keys(&mut self, entry: &Entry, time: Timestamp, store: &Store) {
+        if store.revision() == self.revision {
             return;
         }
-        let state = machine.store().snapshot();
+        let state = store.snapshot();
         let mut events = state
-            .changes(before + 1)
+            .changes(self.revision + 1)
             .into_iter()
             .flatten()
             .filter(|event| event.kv.key.starts_with(self.prefix))
@@ -69,9 +76,55 @@ impl Observer<Kv> for ChangeLog<'_> {
             let _ = writeln!(
                 self.text,
                 "{time}  revision {}  {author}  and {more} more keys",
-                self.revision
+                store.revision()
             );
         }
+    }
+
+    fn add_znodes(&mut self, entry: &Entry, time: Timestamp, store: &Store) {
+        let before = self.before.take().filter(|it| it.tree().zxid() != store.tree().zxid());
+        let Some(before) = before else { return };
+        let Some(command) = command(entry) else { return };
+        let mut changes = znode_changes::find(before, entry, &command);
+        changes.retain(|change| change.path.starts_with(self.prefix));
+        for transaction in changes.chunk_by(|one, next| one.zxid == next.zxid) {
+            let first = &transaction[0];
+            let index = entry.id.index.0;
+            let head = format!("{time}  index {index}  zxid {:#x}  {}", first.zxid, first.author);
+            for change in transaction.iter().take(MAX_LINES) {
+                // A valid path has no control characters.
+                let path = String::from_utf8_lossy(&change.path);
+                let _ = writeln!(self.text, "{head}  {:7}  {path}", change.operation);
+            }
+            if let more @ 1.. = transaction.len().saturating_sub(MAX_LINES) {
+                let _ = writeln!(self.text, "{head}  and {more} more znodes");
+            }
+        }
+    }
+
+    fn flush(&mut self) {
+        // A write fails when the reader has closed the pipe, as `| head` does.
+        let _ = stdout::write(std::mem::take(&mut self.text));
+    }
+}
+
+impl Observer<Kv> for ChangeLog<'_> {
+    fn on_loaded(&mut self, machine: &Kv) {
+        self.remember(machine.store());
+    }
+
+    fn on_progress(&mut self, _: usize, _: usize) {
+        self.flush();
+    }
+
+    fn on_applied(&mut self, entry: &Entry, time: Timestamp, machine: &Kv) {
+        let store = machine.store();
+        if time >= self.from {
+            self.add_keys(entry, time, store);
+            self.add_znodes(entry, time, store);
+            self.has_changes |= !self.text.is_empty();
+        }
+        self.remember(store);
     }
 }
 
@@ -81,11 +134,18 @@ impl Drop for ChangeLog<'_> {
     }
 }
 
-/// Describes the author of an entry: its user, or the expiry of a lease. The log does not record
-/// client addresses.
+fn command(entry: &Entry) -> Option<Command> {
+    let Payload::Command(bytes) = &entry.payload else { return None };
+    Command::decode(&tenure_replica::command_bytes(bytes)?).ok()
+}
+
+/// Describes the author of a change of keys: its user, or the expiry of a lease. The log does not
+/// record the addresses of etcd's clients.
 fn author(entry: &Entry) -> String {
-    let Payload::Command(bytes) = &entry.payload else { return "-".to_owned() };
-    match tenure_replica::command_bytes(bytes).and_then(|bytes| Command::decode(&bytes).ok()) {
+    if !matches!(entry.payload, Payload::Command(_)) {
+        return "-".to_owned();
+    }
+    match command(entry) {
         Some(command)
             if matches!(command.without_caller(), Command::Leases(LeaseCommand::Expire { .. })) =>
         {

@@ -1,11 +1,12 @@
 //! `tenure backup list`: prints a table with one row for each restorable range and each gap.
 
-use tenure_backup::{Branch, Moment, Timestamp};
+use tenure_backup::{Branch, Moment, Range, Timestamp};
 use tenure_store::Cursor;
+use tenure_store::znodes::Tree;
 
 use super::{Source, now, print};
 
-const HEADINGS: [&str; 10] = [
+const HEADINGS: [&str; 11] = [
     "TIMELINE",
     "FROM",
     "TO",
@@ -15,6 +16,7 @@ const HEADINGS: [&str; 10] = [
     "REPLAYED",
     "SNAPSHOTS",
     "MiB",
+    "ZXIDS",
     "REVISIONS",
 ];
 
@@ -51,6 +53,7 @@ fn rows(branch: &Branch) -> Vec<Row> {
         });
         row.push(range.bases().count().to_string());
         row.push(format!("{:.1}", range.size_bytes as f64 / f64::from(1 << 20)));
+        row.push(zxids(range));
         row.push(format!("{} to {}", revision(&range.first), revision(&range.last)));
         rows.push(row);
     }
@@ -91,4 +94,11 @@ fn age(time: Timestamp) -> String {
 
 fn revision(moment: &Moment) -> i64 {
     Cursor::from_bits(moment.cursor).revision
+}
+
+/// Formats the zxids of a range, or a dash if the znodes were never used.
+fn zxids(range: &Range) -> String {
+    let first = Cursor::from_bits(range.first.cursor).zxid;
+    let last = Cursor::from_bits(range.last.cursor).zxid;
+    if last > Tree::default().zxid() { format!("{first:#x}..{last:#x}") } else { "-".to_owned() }
 }

@@ -3,9 +3,12 @@
 
 mod changes;
 mod list;
+mod live;
 mod progress;
 mod restore;
 mod verify;
+mod znode_changes;
+mod znode_restore;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -38,19 +41,19 @@ pub(crate) enum BackupCommand {
         #[arg(long)]
         record: bool,
     },
-    /// Show who changed which keys and when, to find a restore point
+    /// Show who changed which keys and znodes, and when, to find a restore point
     Log {
         #[command(flatten)]
         source: Source,
-        /// Only keys with this prefix
+        /// Only keys and znode paths with this prefix
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
         prefix: OsString,
         /// Only changes since this time, such as 2026-12-28T14:05:00Z [default: all]
         #[arg(long, value_name = "TIME")]
         from: Option<Timestamp>,
     },
-    /// Point-in-time restore: to a new data directory, to a snapshot file, or a key prefix into the
-    /// running cluster
+    /// Point-in-time restore: to a new data directory, to a snapshot file, or the keys and znodes
+    /// with a prefix into the running cluster
     Restore(Box<RestoreArguments>),
 }
 
@@ -151,6 +154,7 @@ async fn run(command: BackupCommand) -> Result<(), String> {
 
 async fn log(source: &Source, prefix: &[u8], from: Timestamp) -> Result<(), String> {
     let (archive, catalog) = source.open().await?;
+    let mut has_changes = false;
     for branch in source.branches(&catalog) {
         for range in branch.ranges.iter().filter(|range| range.last.time >= from) {
             let plan = Plan::to_end(range).since(from);
@@ -163,10 +167,14 @@ async fn log(source: &Source, prefix: &[u8], from: Timestamp) -> Result<(), Stri
             Recovered::replay(&archive, plan, &source.work_dir(), &mut log)
                 .await
                 .map_err(explain)?;
+            has_changes |= log.has_changes();
         }
         for gap in branch.gaps().iter().filter(|gap| gap.to >= from) {
             print(&format!("# a gap: the writes from {} to {} are missing\n", gap.from, gap.to))?;
         }
+    }
+    if !has_changes {
+        eprintln!("The backup has no matching change of a key or a znode.");
     }
     Ok(())
 }

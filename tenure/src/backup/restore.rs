@@ -7,18 +7,13 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
-use tenure_api::pb::mvccpb::KeyValue;
 use tenure_backup::Target;
-use tenure_ctl::options::Options;
-use tenure_ctl::{KeyRestore, MemberArguments};
+use tenure_ctl::MemberArguments;
 use tenure_server::{Keep, Recovered};
-use tenure_store::{RangeRequest, Snapshot};
 
+use super::live::LiveRestore;
 use super::progress::Progress;
 use super::{Source, explain, print, target};
-
-/// The number of keys that are read from the restored state at a time.
-const PAGE_KEYS: i64 = 256;
 
 /// The arguments of `backup restore`.
 #[derive(Debug, Args)]
@@ -30,7 +25,7 @@ const PAGE_KEYS: i64 = 256;
 #[command(
     group = ArgGroup::new("of_keys")
         .multiple(true)
-        .args(["apply", "only_missing", "prune"])
+        .args(["apply", "only_missing", "prune", "only"])
         .conflicts_with_all(["data_dir", "output"])
 )]
 #[command(
@@ -51,19 +46,16 @@ pub(crate) struct RestoreArguments {
     output: Option<PathBuf>,
     #[command(flatten, next_help_heading = "A new data directory")]
     member: MemberArguments,
-    /// Restore the keys with this prefix into the cluster at --endpoints (a dry run without
-    /// --apply)
+    /// Restore the keys and znodes with this prefix into the cluster at --endpoints and --zookeeper
+    /// (a dry run without --apply)
     #[arg(long, value_name = "PREFIX", help_heading = "Restore into a live cluster")]
     prefix: Option<OsString>,
     #[command(flatten, next_help_heading = "Restore into a live cluster")]
-    key_restore: KeyRestore,
-    #[command(flatten)]
-    connection: Options,
+    live: LiveRestore,
 }
 
 pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
-    let RestoreArguments { to, source, output, member, prefix, key_restore, connection } =
-        arguments;
+    let RestoreArguments { to, source, output, member, prefix, live } = arguments;
     // Check the arguments before the replay, which may take a long time.
     if let (Target::Point(point), Some(timeline)) = (to, source.timeline)
         && point.timeline != timeline
@@ -94,14 +86,14 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let moment = recovered.moment;
     let state = recovered.state();
     print(&format!(
-        "replayed to {moment}: revision {}, {} keys\n",
+        "replayed to {moment}: revision {}, {} keys, {} znodes\n",
         state.revision(),
-        state.key_count()
+        state.key_count(),
+        state.tree().own_node_count()
     ))?;
 
     if let Some(prefix) = prefix {
-        let prefix = prefix.into_vec();
-        return key_restore.run(&connection, &prefix, &mut pairs(&state, &prefix)).await;
+        return live.run(&state, &prefix.into_vec()).await;
     }
     drop(state);
     if let Some(output) = output {
@@ -132,26 +124,4 @@ fn save(recovered: &Recovered, output: &Path) -> std::io::Result<()> {
 /// kept there, because the data directory may be the only writable volume.
 fn nearest_directory(path: &Path) -> PathBuf {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new(".")).to_owned()
-}
-
-/// Iterates over the key-value pairs whose keys have `prefix`, in key order.
-fn pairs(state: &Snapshot, prefix: &[u8]) -> impl Iterator<Item = Result<KeyValue, String>> {
-    let mut next = Some(if prefix.is_empty() { vec![0] } else { prefix.to_vec() });
-    let pages = std::iter::from_fn(move || {
-        let request = RangeRequest {
-            key: next.take()?.into(),
-            range_end: "\0".into(),
-            limit: PAGE_KEYS,
-            ..RangeRequest::default()
-        };
-        let page = state.range(&request).expect("the latest revision can be read").kvs;
-        next = page.last().map(|last| [&last.key[..], b"\0"].concat());
-        Some(page)
-    });
-    pages.flatten().take_while(|pair| pair.key.starts_with(prefix)).map(|pair| {
-        let value = pair.value.read().map_err(|error| {
-            format!("cannot read the value of {}: {error}", pair.key.escape_ascii())
-        })?;
-        Ok(KeyValue { key: pair.key, value, lease: pair.lease, ..KeyValue::default() })
-    })
 }

@@ -10,13 +10,13 @@ use crate::cluster::Cluster;
 use crate::eventually;
 use crate::metrics::reaches;
 
-struct Backup {
+pub(crate) struct Backup {
     directory: TempDir,
     flags: [String; 2],
 }
 
 impl Backup {
-    fn new() -> Backup {
+    pub(crate) fn new() -> Backup {
         let directory = TempDir::new().expect("a directory");
         let key = directory.path().join("key");
         let bucket = directory.path().join("bucket");
@@ -28,7 +28,7 @@ impl Backup {
         Backup { directory, flags }
     }
 
-    fn cluster(&self, count: u16) -> Cluster {
+    pub(crate) fn cluster(&self, count: u16) -> Cluster {
         Cluster::new(
             count,
             &[
@@ -41,15 +41,15 @@ impl Backup {
         )
     }
 
-    fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         self.directory.path().join(name).to_str().expect("text").to_owned()
     }
 
-    async fn run(&self, words: &[&str]) -> Result<String, String> {
+    pub(crate) async fn run(&self, words: &[&str]) -> Result<String, String> {
         run(&[&["backup"], words, &[&self.flags[0], &self.flags[1]]].concat()).await
     }
 
-    async fn await_revision(&self, revision: i64) -> String {
+    pub(crate) async fn await_revision(&self, revision: i64) -> String {
         let has_it = |list: &String| list.contains(&format!(" to {revision}\n"));
         eventually("the backup has the revision", async || {
             self.run(&["list"]).await.ok().filter(has_it)

@@ -84,6 +84,7 @@ mod values;
 mod watches;
 mod websockets;
 mod wiped_members;
+mod znode_backups;
 mod zookeeper;
 
 use std::time::Duration;

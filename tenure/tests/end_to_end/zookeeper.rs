@@ -25,11 +25,11 @@ const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
 const QUOTA_EXCEEDED: i32 = -125;
 
-fn buffer(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn buffer(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as i32).to_be_bytes(), bytes].concat()
 }
 
-fn request(opcode: i32, fields: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn request(opcode: i32, fields: &[&[u8]]) -> Vec<u8> {
     buffer(&[&[0; 4], &opcode.to_be_bytes()[..], &fields.concat()].concat())
 }
 
@@ -63,6 +63,10 @@ impl Session {
             Some(Session { timeout_ms: response.get_i32(), credentials: response, ..session })
         })
         .await
+    }
+
+    pub(crate) fn id(&self) -> i64 {
+        self.credentials.clone().get_i64()
     }
 
     async fn send(&mut self, bytes: &[u8]) {

@@ -41,13 +41,13 @@ const MAX_BYTES: usize = 512 << 10;
 pub struct KeyRestore {
     /// Make the changes, instead of only showing them
     #[arg(long, requires = "prefix")]
-    apply: bool,
-    /// Only create the keys that are missing, and keep newer values
+    pub apply: bool,
+    /// Only create the keys and znodes that are missing, and keep newer values
     #[arg(long, requires = "prefix", conflicts_with = "prune")]
-    only_missing: bool,
-    /// Also delete keys that did not exist at the restore point
+    pub only_missing: bool,
+    /// Also delete keys and znodes that did not exist at the restore point
     #[arg(long, requires = "prefix")]
-    prune: bool,
+    pub prune: bool,
 }
 
 /// The action that the restore takes for a key. The variants up to `Delete` write to the cluster.
