@@ -47,11 +47,12 @@ pub(crate) fn main(SalvageArguments { data_dir, wal_dir, output }: &SalvageArgum
         let _ = writeln!(text, "compacted the history at revision {}", state.compact_revision());
     }
     let keys = state.key_count();
+    let znodes = state.tree().own_node_count();
     let revision = state.revision();
     let index = state.applied_index();
     let _ = writeln!(
         text,
-        "saved {keys} keys at revision {revision} and log index {index} to {}",
+        "saved {keys} keys and {znodes} znodes at revision {revision} and log index {index} to {}",
         output.display()
     );
     if stdout::write(text).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -8,6 +8,7 @@ pub mod error;
 pub mod pb;
 pub mod priority;
 pub mod session;
+pub mod znodes;
 
 pub use error::ApiError;
 

@@ -31,6 +31,7 @@ pub mod registry;
 mod session;
 pub mod stdout;
 mod tls;
+mod znodes;
 
 use std::fmt;
 use std::pin::Pin;

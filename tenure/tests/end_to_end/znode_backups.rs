@@ -5,6 +5,7 @@ use crate::cluster::Cluster;
 use crate::continuous_backup::Backup;
 use crate::eventually;
 use crate::ports::free_ports;
+use crate::process::{Process, tenure};
 use crate::zookeeper::{Session, buffer, create, request, start};
 
 const CLOSE_SESSION: i32 = -11;
@@ -231,4 +232,34 @@ async fn a_restore_fails_instead_of_ignoring_znodes() {
     setup.zk(&["create /later"]).await;
     setup.restore(&to, "--prefix=/later --apply --prune --only=znodes").await.expect("a prune");
     assert_eq!(setup.zk(&["ls /"]).await, "app\nzookeeper\n");
+}
+
+#[tokio::test]
+async fn commands_for_keys_mention_the_znodes() {
+    let mut setup = Setup::new().await;
+    let endpoints = format!("--endpoints={}", setup.cluster.endpoints());
+    let file = setup.backup.path("saved.db");
+    let notes = || {
+        [&["hash"][..], &["snapshot", "save", &file], &["snapshot", "status", &file]].map(|words| {
+            let output = tenure().args(words).arg(&endpoints).output().expect("it starts");
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stderr).expect("text")
+        })
+    };
+    setup.zk(&["ls /"]).await;
+    assert_eq!(notes(), ["", "", ""]);
+    setup.zk(&["create /a", "create /b"]).await;
+    let [hash, _, status] = notes();
+    assert!(hash.contains("only the keys") && status.contains(" 2 znodes"), "{hash}{status}");
+
+    let mut mirror = tenure();
+    mirror.args(["make-mirror", &endpoints, "--prefix=/a", &setup.cluster.endpoints()]);
+    let mirror = Process::start(mirror, setup.backup.path("mirror.log").as_ref());
+    eventually("a warning", async || mirror.log().contains("not mirrored").then_some(())).await;
+    mirror.kill();
+
+    setup.cluster.members[0].terminate().await;
+    let data_dir = setup.cluster.members[0].data_dir.to_str().expect("text");
+    let output = run(&["salvage", data_dir, "--output", &setup.backup.path("salvaged.db")]).await;
+    assert!(output.expect("a snapshot").contains("0 keys and 2 znodes"));
 }

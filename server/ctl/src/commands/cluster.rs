@@ -21,6 +21,7 @@ use crate::operations::Consistency;
 use crate::options::Options;
 use crate::output::reports::{EndpointResponse, Health};
 use crate::output::{EndpointPrinter, MembersPrinter};
+use crate::znodes::has_znodes;
 use crate::{Failure, exit, print};
 
 /// The metadata key with which a request adds or lists read replicas.
@@ -159,6 +160,14 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
         }
     }
     print(&printer.hash(&responses))?;
+    if let Some(first) = responses.first()
+        && connection::request_at(options, &first.endpoint, has_znodes).await == Ok(true)
+    {
+        eprintln!(
+            "Note: the hash covers only the keys. The members compare their znodes themselves, and \
+             `tenure alarm list` shows a difference as CORRUPT."
+        );
+    }
     last_error.map_or(Ok(()), |error| Err(Failure::new(exit::ERROR, error)))
 }
 

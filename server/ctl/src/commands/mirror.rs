@@ -16,11 +16,12 @@ use tenure_api::pb::mvccpb::{Event, KeyValue};
 
 use crate::commands::kv::client;
 use crate::commands::watch::follow;
-use crate::connection::RetryingConnection;
+use crate::connection::{self, Kind, RetryingConnection};
 use crate::destination::DestinationOptions;
 use crate::operations::key_range;
 use crate::options::Options;
 use crate::reading::{read_pages, transactions};
+use crate::znodes::has_znodes;
 use crate::{Failure, exit, print};
 
 /// The maximum number of keys in one page of the initial copy.
@@ -113,6 +114,10 @@ pub(crate) async fn make_mirror(
         max_txn_ops: arguments.max_txn_ops as usize,
         copied: &copied,
     };
+    // If the source is unavailable, the copy reports that.
+    if connection::request(options, Kind::Read, has_znodes).await.unwrap_or(false) {
+        eprintln!("Warning: the source has znodes, which are not mirrored. A snapshot has them.");
+    }
     let copy = async {
         let start = if arguments.rev > 1 {
             arguments.rev

@@ -13,6 +13,7 @@ use prost::Message;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
 use tenure_api::pb::etcdserverpb::{SnapshotRequest, SnapshotResponse, StatusRequest};
 use tenure_api::pb::mvccpb::KeyValue;
+use tenure_api::znodes::{BUILT_IN_RECORDS, ZNODES_BUCKET};
 use tonic::{Status, Streaming};
 
 use crate::connection::{self, Kind};
@@ -128,14 +129,20 @@ pub(crate) fn status(options: &Options, arguments: &StatusArguments) -> Result<(
     let printer = SnapshotPrinter::new(options)?;
     let cannot = |why: String| Failure::new(exit::ERROR, format!("{}: {why}", path.display()));
     let file = File::open(path).map_err(|error| cannot(error.to_string()))?;
-    print(&printer.status(&status_of(&file).map_err(cannot)?))
+    let (status, znodes) = status_of(&file).map_err(cannot)?;
+    if znodes > 0 {
+        eprintln!("Note: besides its keys, the snapshot has {znodes} znodes, which etcd ignores.");
+    }
+    print(&printer.status(&status))
 }
 
-/// Computes the summary of a database file. An error is a message for the user.
-fn status_of(file: &dyn tenure_bolt::Source) -> Result<SnapshotStatus, String> {
+/// Computes the summary of a database file, and counts its znodes. An error is a message for the
+/// user.
+fn status_of(file: &dyn tenure_bolt::Source) -> Result<(SnapshotStatus, usize), String> {
     let size_bytes = tenure_bolt::len_bytes(file).map_err(|error| error.to_string())?;
     let mut status = SnapshotStatus { size_bytes, ..SnapshotStatus::default() };
     let mut keys = BTreeSet::new();
+    let mut znode_records: usize = 0;
     let mut is_valid = true;
     tenure_bolt::read_all(file, |bucket, pair| {
         let Some((key, value)) = pair else {
@@ -146,13 +153,19 @@ fn status_of(file: &dyn tenure_bolt::Source) -> Result<SnapshotStatus, String> {
         if bucket == "key" {
             is_valid &=
                 count(&key, value, &mut keys).map(|revision| status.revision = revision).is_some();
+        } else if bucket == ZNODES_BUCKET {
+            znode_records += 1;
         } else if bucket == "meta" && key == "storageVersion" {
             status.version = version(&value).unwrap_or_default();
         }
     })
     .map_err(|error| error.to_string())?;
     status.keys = keys.len();
-    if is_valid { Ok(status) } else { Err("a record in the bucket key is invalid".to_owned()) }
+    if is_valid {
+        Ok((status, znode_records.saturating_sub(BUILT_IN_RECORDS)))
+    } else {
+        Err("a record in the bucket key is invalid".to_owned())
+    }
 }
 
 /// Returns `text` as a string if it is a version of the form `major.minor.patch`.
@@ -227,7 +240,7 @@ mod tests {
             version: "3.7.0".to_owned(),
         };
         // In a snapshot, a checksum follows the database.
-        assert_eq!(status_of(&Bytes::from([&database[..], &[0; 32]].concat())), Ok(expected));
+        assert_eq!(status_of(&Bytes::from([&database[..], &[0; 32]].concat())), Ok((expected, 0)));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use prost::Message;
 use tenure_api::pb::authpb::{self, permission::Type};
 use tenure_api::pb::etcdserverpb::{AlarmMember, AlarmType};
 use tenure_api::pb::mvccpb::KeyValue;
+use tenure_api::znodes::ZNODES_BUCKET;
 use tenure_bolt::{BoltError, read, read_with_offsets};
 use tenure_kv::{Import, Kv};
 use tenure_store::checkpoint::{CheckpointError, Imported};
@@ -23,7 +24,7 @@ use tenure_store::{
     ValueFile, ValueRef,
 };
 
-use crate::backup::save::{Lease, QUOTAS_BUCKET, Role, User, ZNODES_BUCKET};
+use crate::backup::save::{Lease, QUOTAS_BUCKET, Role, User};
 
 /// Maximum revision after `--bump-revision`: half of the largest revision that a checkpoint may
 /// have.

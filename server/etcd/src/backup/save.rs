@@ -13,6 +13,7 @@ use bytes::Bytes;
 use prost::Message;
 use tenure_api::pb::authpb::Permission;
 use tenure_api::pb::etcdserverpb::SnapshotResponse;
+use tenure_api::znodes::ZNODES_BUCKET;
 use tenure_bolt::{Bucket, File, Pairs};
 use tenure_kv::UnreadableValue;
 use tenure_service::admission::blocking_pool::{BlockingPool, spawn_low_priority};
@@ -35,8 +36,6 @@ const CHUNK_BYTES: usize = 32 << 10;
 /// should share one wake-up.
 const QUEUED_CHUNKS: usize = 16;
 
-/// The name of the bucket that holds the records of the znode tree, keyed by consecutive numbers.
-pub(crate) const ZNODES_BUCKET: &str = "tenureZnodes";
 /// The name of the bucket that holds the quotas and write rates, keyed by consecutive numbers.
 pub(crate) const QUOTAS_BUCKET: &str = "tenureQuotas";
 

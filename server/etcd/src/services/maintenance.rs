@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
+use tenure_api::znodes::HAS_ZNODES;
 use tenure_raft::{NodeId, TransferError};
 use tenure_runtime::TransferFailure;
 use tenure_service::activity::{Class, note};
@@ -63,7 +64,7 @@ impl MaintenanceService {
                     .map(|it| format!("lost the value of {it}")),
             );
         }
-        Ok(Response::new(pb::StatusResponse {
+        let mut response = Response::new(pb::StatusResponse {
             header: Some(self.handle.responder(raft_term).header(status.revision)),
             version: API_VERSION.to_owned(),
             db_size: size_bytes,
@@ -86,7 +87,13 @@ impl MaintenanceService {
                     .downgrade
                     .map_or_else(String::new, |it| storage_version(Some(it))),
             }),
-        }))
+        });
+        if let Some(value) = request.metadata().get(HAS_ZNODES)
+            && self.handle.state().await?.0.tree().own_node_count() > 0
+        {
+            response.metadata_mut().insert(HAS_ZNODES, value.clone());
+        }
+        Ok(response)
     }
 
     pub(crate) async fn hash_kv(
