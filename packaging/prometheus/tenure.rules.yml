@@ -132,6 +132,12 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write"
           description: Writes wait for the disks of a majority, and a leader with such a disk gives up its office.
+      - alert: TenureAuditLogLosesLines
+        expr: increase(tenure_audit_lost_lines_total{job="tenure"}[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "the audit log of {{ $labels.instance }} has a gap"
+          description: Its volume is full or too slow. The member keeps serving.
       - alert: TenureCallsFail
         expr: sum by (instance) (rate(grpc_server_handled_total{job="tenure", grpc_code=~"Unavailable|DeadlineExceeded|ResourceExhausted|Internal|DataLoss"}[5m])) > 0.05 * sum by (instance) (rate(grpc_server_handled_total{job="tenure"}[5m]))
         for: 10m

@@ -348,7 +348,8 @@ fn comments_and_documents_are_in_plain_english() {
         // Skip text in backticks, which is code or a quotation.
         let text: String = text.split('`').step_by(2).collect();
         for (stumble, instead) in STUMBLES {
-            if text.contains(stumble) {
+            // A question may begin with "Who".
+            if text.contains(stumble) && !text.ends_with('?') {
                 found.push(format!("{file}:{line}: \"{}\": {instead}", stumble.trim()));
             }
         }
