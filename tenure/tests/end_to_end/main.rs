@@ -43,6 +43,7 @@ mod gateway;
 mod grpc;
 mod http;
 mod in_process;
+mod incidents;
 mod initial_flags;
 mod kills;
 mod late_requests;

@@ -14,16 +14,16 @@ use crate::ports::free_ports;
 
 const CREATE: i32 = 1;
 const EXISTS: i32 = 3;
-const GET_DATA: i32 = 4;
-const SET_DATA: i32 = 5;
+pub(crate) const GET_DATA: i32 = 4;
+pub(crate) const SET_DATA: i32 = 5;
 const SET_ACL: i32 = 7;
 const PING: i32 = 11;
 const ADD_WATCH: i32 = 106;
 const WHO_AM_I: i32 = 107;
 const MARSHALLING_ERROR: i32 = -5;
-const NO_NODE: i32 = -101;
+pub(crate) const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
-const QUOTA_EXCEEDED: i32 = -125;
+pub(crate) const QUOTA_EXCEEDED: i32 = -125;
 
 pub(crate) fn buffer(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as i32).to_be_bytes(), bytes].concat()
@@ -38,7 +38,7 @@ pub(crate) fn create(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
     request(CREATE, &[&buffer(path.as_bytes()), &buffer(data), &acl, &flags.to_be_bytes()])
 }
 
-fn read(opcode: i32, path: &str) -> Vec<u8> {
+pub(crate) fn read(opcode: i32, path: &str) -> Vec<u8> {
     request(opcode, &[&buffer(path.as_bytes()), &[0]])
 }
 
@@ -69,18 +69,28 @@ impl Session {
         self.credentials.clone().get_i64()
     }
 
-    async fn send(&mut self, bytes: &[u8]) {
+    /// Returns the session id, as ZooKeeper prints it.
+    pub(crate) fn hex_id(&self) -> String {
+        format!("{:#x}", self.id())
+    }
+
+    /// Returns the client's end of the connection.
+    pub(crate) fn address(&self) -> String {
+        self.stream.local_addr().expect("it is connected").to_string()
+    }
+
+    pub(crate) async fn send(&mut self, bytes: &[u8]) {
         // The test notices a closed connection when it reads.
         let _ = self.stream.write_all(bytes).await;
     }
 
-    async fn frame(&mut self) -> io::Result<Bytes> {
+    pub(crate) async fn frame(&mut self) -> io::Result<Bytes> {
         let mut frame = vec![0; self.stream.read_u32().await? as usize];
         self.stream.read_exact(&mut frame).await.map(|_| frame.into())
     }
 
     /// Reads the next response, and returns its error code and its body.
-    async fn response(&mut self) -> (i32, Bytes) {
+    pub(crate) async fn response(&mut self) -> (i32, Bytes) {
         let mut response = self.frame().await.expect("the connection is open").slice(12..);
         (response.get_i32(), response)
     }
@@ -92,7 +102,7 @@ impl Session {
 }
 
 /// Returns the response to a four-letter word.
-async fn word(port: u16, word: &str) -> String {
+pub(crate) async fn word(port: u16, word: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     let mut text = String::new();
     stream.write_all(word.as_bytes()).await.expect("it is open");
@@ -101,7 +111,7 @@ async fn word(port: u16, word: &str) -> String {
 }
 
 /// Returns the command for a member of a cluster whose ZooKeeper ports begin at `port`.
-fn command(cluster: &Cluster, position: usize, port: u16) -> Command {
+pub(crate) fn command(cluster: &Cluster, position: usize, port: u16) -> Command {
     let mut command = cluster.command(position);
     command.arg(format!("--listen-zookeeper-urls=tcp://127.0.0.1:{}", port + position as u16));
     command

@@ -1,0 +1,180 @@
+//! The commands of `docs/operate/incidents.md` name the right client, on both protocols.
+
+use serde_json::Value;
+
+use super::{ANN, ROOT, Site};
+use crate::process::Process;
+use crate::zookeeper::{GET_DATA, NO_NODE, buffer, create, read, request};
+
+const DELETE: i32 = 2;
+const EPHEMERAL: i32 = 1;
+const EPHEMERAL_SEQUENTIAL: i32 = 3;
+
+/// Returns the commands that the page gives for a question, without the program's name.
+fn commands<const COUNT: usize>(question: &str) -> [&'static str; COUNT] {
+    let page = include_str!("../../../../docs/operate/incidents.md");
+    let (_, section) = page.split_once(&format!("## {question}\n")).expect("the question");
+    let (_, block) = section.split_once("```sh\n").expect("commands");
+    let commands: Vec<_> = block.lines().map_while(|line| line.strip_prefix("tenure ")).collect();
+    commands.try_into().expect("at most two commands")
+}
+
+fn rows(table: &Value) -> &[Value] {
+    table.as_array().expect("an array")
+}
+
+fn spawn(site: &Site, line: &str) -> Process {
+    Process::start(site.command(line), &site.directory.path().join(line.replace('/', "-")))
+}
+
+#[tokio::test]
+async fn who_fills_it() {
+    let site = Site::start(3, &[]).await;
+    let [du, top] = commands("Who fills it?");
+    let value = "x".repeat(10_000 - "/app/a".len());
+    for _ in 0..3 {
+        site.run(&format!("put /app/a {value} {ANN}"));
+    }
+    site.run(&format!("put /other/a small {ROOT}"));
+    let usage = site.json(du, |_| true).await;
+    let largest = &usage["keys"][1];
+    assert!(
+        largest["prefix"] == "/app/"
+            && largest["live_bytes"] == 10_000
+            && largest["history_bytes"] == 20_000,
+        "{usage}"
+    );
+    assert_eq!(site.json(top, |_| true).await["connections"][0]["user"], "ann");
+
+    let mut session = site.session(40_000).await;
+    assert_eq!(session.call(&create("/app", b"", 0)).await, 0);
+    assert_eq!(session.call(&create("/app/big", &vec![0; 500_000], 0)).await, 0);
+    let usage = site.json(du, |it| it["znodes"][2]["subtree"] == "/app/big").await;
+    assert_eq!(usage["znodes"][1]["bytes"], 500_012);
+    assert_eq!(site.json(top, |_| true).await["connections"][0]["connection"], session.address());
+
+    site.run(&format!("snapshot save file {ROOT}"));
+    let of_file = site.json("du --snapshot file", |_| true).await;
+    assert_eq!((&of_file["keys"], &of_file["znodes"][1]), (&usage["keys"], &usage["znodes"][1]));
+    let own = site.run(&format!("du /app/ {ANN}"));
+    assert!(own.contains("/app/a") && !own.contains("/app/big"), "{own}");
+    for line in ["du", "du /app", "top", "who /app/", "kill 127.0.0.1", "kill --session 1"] {
+        site.assert_fails(&format!("{line} {ANN}"), "permission denied");
+    }
+}
+
+#[tokio::test]
+async fn who_loads_it() {
+    let mut site = Site::start(3, &[]).await;
+    let [top] = commands("Who loads it?");
+    let _watcher = spawn(&site, &format!("watch /app/ --prefix {ANN}"));
+    let mut session = site.session(40_000).await;
+    assert_eq!(session.call(&request(GET_DATA, &[&buffer(b"/zookeeper/quota"), &[1]])).await, 0);
+    let is_watcher = |it: &Value| it["user"] == "ann" && it["watches"] == 1;
+    site.json(top, |it| rows(&it["clients"]).iter().any(is_watcher)).await;
+    for _ in 0..2000 {
+        assert_eq!(session.call(&read(GET_DATA, "/polled/key")).await, NO_NODE);
+    }
+    let load = site.json(top, |_| true).await;
+    let first = &load["clients"][0];
+    assert!(
+        first["user"] == "digest:zoe" && first["watches"] == 1 && first["leases"] == 1,
+        "{load}"
+    );
+    assert_eq!(load["prefixes"][0]["prefix"], "/polled/");
+
+    assert!(site.run(&format!("kill {} {ROOT}", session.address())).starts_with("Closed 1 "));
+    assert!(session.frame().await.is_err());
+    site.assert_fails(&format!("kill 192.0.2.1 {ROOT}"), "has no connection");
+    site.cluster.members[2].terminate().await;
+    site.assert_fails(&format!("{top} {ROOT}"), "these members are missing");
+}
+
+#[tokio::test]
+async fn who_deleted_this() {
+    let site = Site::start(3, &[]).await;
+    let [audit] = commands("Who deleted this?");
+    let mut count = 0;
+    let mut expect = async |call: &str, user: &str| {
+        count += 1;
+        let is_last = |it: &Value| {
+            rows(&it["writes"]).last().is_some_and(|it| it["call"] == call && it["user"] == user)
+        };
+        let found = site.json(audit, is_last).await;
+        assert_eq!(rows(&found["writes"]).len(), count, "{found}");
+    };
+    site.run(&format!("put /app/db secret {ROOT}"));
+    site.assert_fails(&format!("del / --prefix {ANN}"), "permission denied");
+    site.run(&format!("del /app/ --prefix {ANN}"));
+    expect("DeleteRange", "ann").await;
+
+    let granted = site.run(&format!("lease grant 600 {ANN}"));
+    let lease = granted.split(' ').nth(1).expect("an id");
+    site.run(&format!("put /app/db secret --lease {lease} {ANN}"));
+    site.run(&format!("lease revoke {lease} {ROOT}"));
+    expect("LeaseRevoke", "root").await;
+
+    // Only the branch that was taken counts.
+    let script = site.directory.path().join("txn");
+    site.run(&format!("put /app/db secret {ROOT}"));
+    for (value, user) in [("other", ROOT), ("secret", ANN)] {
+        let text = format!("value(\"/app/db\") = \"{value}\"\n\ndel /app/db\n\nput /app/x y\n\n");
+        std::fs::write(&script, text).expect("a file");
+        let input = std::fs::File::open(&script).expect("a file");
+        assert!(
+            site.command(&format!("txn {user}"))
+                .stdin(input)
+                .output()
+                .expect("it starts")
+                .status
+                .success()
+        );
+    }
+    expect("Txn", "ann").await;
+
+    let mut session = site.session(6000).await;
+    assert_eq!(session.call(&create("/app", b"", 0)).await, 0);
+    assert_eq!(session.call(&create("/app/db", b"secret", 0)).await, 0);
+    assert_eq!(session.call(&request(DELETE, &[&buffer(b"/app/db"), &[255; 4]])).await, 0);
+    assert_eq!(session.call(&create("/app/db", b"secret", EPHEMERAL)).await, 0);
+    expect("delete", "digest:zoe").await;
+    expect("SessionExpired", "digest:zoe").await;
+}
+
+#[tokio::test]
+async fn who_holds_this_lock() {
+    let site = Site::start(3, &[]).await;
+    let [who] = commands("Who holds this lock?");
+    site.assert_fails(&format!("{who} {ROOT}"), "no key with a lease");
+    let _holder = spawn(&site, &format!("lock /locks/job --ttl 600 {ANN}"));
+    site.json(who, |it| it["count"] == 1).await;
+    let _waiter = spawn(&site, &format!("lock /locks/job --ttl 600 {ROOT}"));
+    let found = site.json(who, |it| it["count"] == 2).await;
+    assert!(found["keys"][0]["user"] == "ann" && found["keys"][1]["user"] == "root", "{found}");
+
+    let mut session = site.session(40_000).await;
+    for (path, flags) in [
+        ("/locks", 0),
+        ("/locks/jobs", EPHEMERAL),
+        ("/locks/job", 0),
+        ("/locks/job/lock-", EPHEMERAL_SEQUENTIAL),
+    ] {
+        assert_eq!(session.call(&create(path, b"", flags)).await, 0);
+    }
+    let found = site.json(who, |_| true).await;
+    let [holder] = rows(&found["znodes"]) else { panic!("{found}") };
+    assert!(
+        holder["client"] == session.address() && holder["session"] == session.hex_id(),
+        "{found}"
+    );
+
+    let kill = format!("kill --session {} {ROOT}", session.hex_id());
+    site.run(&kill);
+    assert!(session.frame().await.is_err());
+    assert_eq!(site.json(who, |_| true).await["count"], 2);
+    site.assert_fails(&kill, "no such ZooKeeper session");
+    site.json("audit /locks/job/lock-0000000000 audit-*.log", |it| {
+        it["writes"][0]["call"] == "create" && it["writes"][1]["user"] == "root"
+    })
+    .await;
+}

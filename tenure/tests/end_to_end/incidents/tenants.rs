@@ -1,0 +1,69 @@
+//! Quotas and write rates limit one tenant, and no other.
+
+use std::time::{Duration, Instant};
+
+use super::{ANN, ROOT, Site};
+use crate::zookeeper::create;
+
+#[tokio::test]
+async fn a_quota_stops_only_the_growth_of_its_prefix_and_survives_a_restore() {
+    let mut site = Site::start(1, &[]).await;
+    site.run(&format!("put /app/a 12345678 {ANN}"));
+    site.assert_fails(&format!("quota set /app/ --keys 9 {ANN}"), "permission denied");
+    site.run(&format!("quota set /app/ --keys 1 --bytes 10 {ROOT}"));
+    site.run(&format!("quota set /hidden/ --bytes 1GiB {ROOT}"));
+    site.run(&format!("quota set-rate ann --writes 1000 {ROOT}"));
+    site.assert_fails(&format!("quota set /app/inner/ --keys 1 {ROOT}"), "overlaps");
+    site.assert_fails(&format!("quota remove /ap {ROOT}"), "no such quota");
+    site.assert_fails(&format!("quota set-rate nobody --writes 1 {ROOT}"), "no user");
+    assert_eq!(site.session(40_000).await.call(&create("/znode", b"", 0)).await, 0);
+    site.assert_fails(&format!("quota set /znode --keys 1 {ROOT}"), "only znodes");
+    site.assert_fails(&format!("put /app/a 123456789 {ANN}"), "no more bytes");
+    site.run(&format!("put /app/a 1234567 {ANN}"));
+    site.run(&format!("put /locks/a 1 {ANN}"));
+    assert_eq!(site.run(&format!("alarm list {ROOT}")), "");
+    let listed = site.run(&format!("quota list {ANN}"));
+    assert!(
+        listed.contains("13 B") && listed.contains("1000") && !listed.contains("hidden"),
+        "{listed}"
+    );
+
+    site.run(&format!("snapshot save file {ROOT}"));
+    let member = &mut site.cluster.members[0];
+    member.terminate().await;
+    std::fs::remove_dir_all(&member.data_dir).expect("it exists");
+    let restore = format!(
+        "snapshot restore file --name {} --data-dir {} --initial-advertise-peer-urls {}",
+        member.name,
+        member.data_dir.display(),
+        member.peer_url()
+    );
+    site.run(&restore);
+    site.launch(0);
+    site.json("quota list", |_| true).await;
+    assert_eq!(site.run(&format!("quota list {ANN}")), listed);
+    site.assert_fails(&format!("put /app/b 1 {ANN}"), "no more keys");
+    site.run(&format!("quota remove /app/ {ROOT}"));
+    site.run(&format!("put /app/b 1 {ANN}"));
+}
+
+#[tokio::test]
+async fn a_write_rate_limits_its_user_on_both_protocols() {
+    let site = Site::start(1, &[]).await;
+    site.run(&format!("quota set-rate ann --bytes 10 {ROOT}"));
+    site.run(&format!("put /app/a {} {ANN}", "x".repeat(10_000)));
+    site.assert_fails(&format!("put /app/b 1 {ANN}"), "write_rate");
+    site.run(&format!("get /app/a {ANN}"));
+    site.run(&format!("put /app/b 1 {ROOT}"));
+    site.run(&format!("quota remove-rate ann {ROOT}"));
+    site.run(&format!("put /app/b 1 {ANN}"));
+
+    site.run(&format!("quota set-rate digest:zoe --writes 20 {ROOT}"));
+    let mut session = site.session(40_000).await;
+    let began = Instant::now();
+    session.send(&create("/n-", b"", 2).repeat(65)).await;
+    for _ in 0..65 {
+        assert_eq!(session.response().await.0, 0);
+    }
+    assert!(began.elapsed() > Duration::from_secs(2));
+}
