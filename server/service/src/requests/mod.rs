@@ -7,3 +7,4 @@ mod draining;
 pub(crate) mod leases;
 pub(crate) mod reads;
 pub(crate) mod space;
+mod writes;

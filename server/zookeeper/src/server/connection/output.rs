@@ -1,0 +1,124 @@
+//! Encodes a connection's responses and events, and finishes the records of their requests.
+
+use std::io;
+
+use bytes::Buf;
+use tenure_kv::zookeeper::{Output, Response};
+use tenure_service::Error;
+use tenure_store::znodes::Refusal;
+use tokio::time::Instant;
+
+use super::{CHUNK_BYTES, Connection};
+use crate::server::records::Context;
+use crate::wire::response::{Encoder, put_event, put_handshake};
+
+/// The largest estimated encoding cost (`Output::cost_bytes`) of a response that is encoded on the
+/// connection's own task. A costlier response, such as a long list of children, is encoded on the
+/// blocking pool.
+const MAX_INLINE_BYTES: usize = 128 << 10;
+
+impl Connection {
+    /// Notes the results among the outputs that were just taken.
+    pub(super) fn record_results(&mut self) {
+        for output in &mut self.outputs {
+            match output {
+                Output::Connected(result) => self.records.end_handshake(*result),
+                Output::Response {
+                    tag: Context { recording: Some(recording), .. },
+                    zxid,
+                    result,
+                } => {
+                    self.records.on_result(recording, *zxid, result, self.taken_at);
+                }
+                Output::Response { .. } | Output::Event { .. } => {}
+            }
+        }
+    }
+
+    /// Encodes the next chunk of output, if the previous chunk has been sent.
+    pub(super) async fn encode(&mut self, has_read_only_flag: bool) -> io::Result<()> {
+        let is_sent = self.out.is_empty();
+        if is_sent {
+            self.unfinished.take_if(|encoder| encoder.put_next(&mut self.out));
+        }
+        let mut event_bytes = 0;
+        while is_sent
+            && self.unfinished.is_none()
+            && self.out.len() < CHUNK_BYTES
+            && let Some(output) = self.outputs.pop_front()
+        {
+            let is_large = output.cost_bytes() > MAX_INLINE_BYTES;
+            let start = self.out.len();
+            match output {
+                Output::Connected(Ok(session)) => {
+                    put_handshake(Some(session), has_read_only_flag, &mut self.out);
+                }
+                Output::Connected(Err(Refusal::Expired)) => {
+                    put_handshake(None, has_read_only_flag, &mut self.out);
+                }
+                // No response is sent: the client would conclude from it that its session has
+                // expired.
+                Output::Connected(Err(refusal)) => {
+                    if let Some(times) =
+                        self.server.lock().refusals.record_from(self.remote, format!("{refusal:?}"))
+                    {
+                        let reason = if refusal == Refusal::Ahead {
+                            "the client has seen a zxid ahead of this cluster's and must be \
+                             restarted"
+                        } else {
+                            "an import is in progress, or there are too many sessions"
+                        };
+                        tracing::warn!(
+                            address = %self.remote,
+                            reason,
+                            times,
+                            "refused a ZooKeeper client"
+                        );
+                    }
+                }
+                Output::Event { zxid, event, path } => {
+                    put_event(zxid, event, &path, &mut self.out);
+                    event_bytes += (self.out.len() - start) as u64;
+                }
+                Output::Response { tag: Context { tag, recording, .. }, zxid, result } => {
+                    let is_slow = is_large && !matches!(result, Ok(Response::Node(_)));
+                    let encoder = Encoder::new(tag, zxid, result);
+                    if is_slow || !encoder.put_short(&mut self.out) {
+                        self.encode_large(encoder).await.map_err(io::Error::other)?;
+                    }
+                    // Even an unfinished frame begins with its whole length.
+                    let bytes = (&self.out[start..]).get_u32().into();
+                    self.response_bytes.record(bytes);
+                    if let Some(mut recording) = recording {
+                        recording.response_bytes = bytes;
+                        // Reading the clock would take as long as encoding a small response.
+                        recording.finish(if is_large { Instant::now() } else { self.taken_at });
+                    }
+                }
+            }
+        }
+        if event_bytes > 0 {
+            self.server.service.recorder().on_streamed(&self.records.origin, b"", event_bytes);
+        }
+        Ok(())
+    }
+
+    /// Encodes a response on the blocking pool. If the response is too long to encode at once, only
+    /// the frame's length and header are encoded, and the encoder is stored in `unfinished` to
+    /// produce the rest.
+    async fn encode_large(&mut self, mut encoder: Encoder) -> Result<(), Error> {
+        let pool = self.server.service.pool();
+        let mut out = std::mem::take(&mut self.out);
+        let permit = pool.read_permit().await?;
+        let job = pool.run(move || {
+            let unfinished = (!encoder.put_short(&mut out)).then(|| {
+                encoder.put_start(&mut out);
+                encoder
+            });
+            drop(permit);
+            (out, unfinished)
+        });
+        (self.out, self.unfinished) = job.await?;
+        Ok(())
+    }
+}
