@@ -12,7 +12,7 @@ use crate::tables::keys::read::range;
 use crate::tables::keys::record::Record;
 use crate::tables::keys::state::Keys;
 use crate::tables::keys::txn::execute::Plan;
-use crate::tables::keys::write::Writer;
+use crate::tables::keys::write::{Writer, copied_bytes};
 use crate::tables::keys::{command, hash_kv};
 use crate::tables::znodes::Tree;
 use crate::watch::Changes;
@@ -142,6 +142,17 @@ impl Snapshot {
     /// changing `keys` small keys: see [`Store::is_heavy`](crate::Store::is_heavy).
     pub fn is_heavy(&self, command: &Command, keys: usize) -> bool {
         self.state.tables.is_heavy(command, keys, false)
+    }
+
+    /// Returns the bytes of the values that the command's puts with `ignore_value` may copy.
+    pub fn copied_bytes(&self, command: &Command) -> u64 {
+        let mut bytes = 0;
+        if let Command::Sessions(once) = command.without_caller() {
+            bytes = self.copied_bytes(&once.command);
+        } else if let Command::Keys(command) = command.without_caller() {
+            command.for_each_put(&mut |put| bytes += copied_bytes(self.keys(), put));
+        }
+        bytes
     }
 
     /// Returns the on-disk values that applying the command may read. Both branches of a

@@ -105,10 +105,17 @@ impl Origin {
         }
     }
 
-    /// Adds an identity of a ZooKeeper client to the user.
+    /// Adds an identity of a ZooKeeper client to the user. A proved identity comes first, so that
+    /// claimed ones can neither push it out nor choose the client's write rate.
     pub fn add_identity(&mut self, identity: &str) {
+        // A claimed name must not pass for two.
+        let identity =
+            &if is_proved(identity) { identity.to_owned() } else { identity.replace('+', "_") };
         match &self.user {
             Some(_) if self.user_names().any(|known| known == identity) => {}
+            Some(known) if is_proved(identity) => {
+                self.set_user(&format!("{identity}{IDENTITY_SEPARATOR}{known}"));
+            }
             Some(known) => self.set_user(&format!("{known}{IDENTITY_SEPARATOR}{identity}")),
             None => self.set_user(identity),
         }
@@ -122,7 +129,25 @@ impl Origin {
 
     /// The first name that the client has proved. ZooKeeper's digest scheme accepts any name.
     pub(crate) fn verified_user(&self) -> Option<&str> {
-        let is_proved = |name: &str| name.starts_with("sasl:") || name.starts_with("x509:");
         self.user_names().find(|name| self.protocol != Protocol::ZooKeeper || is_proved(name))
+    }
+}
+
+fn is_proved(identity: &str) -> bool {
+    identity.starts_with("sasl:") || identity.starts_with("x509:")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn claimed_names_neither_forge_nor_hide_a_user() {
+        let mut origin = Origin::new(Address::Local, Protocol::ZooKeeper);
+        origin.add_identity("digest:x + billing");
+        assert_eq!((origin.user_names().count(), origin.verified_user()), (1, None));
+        (0..9).for_each(|number| origin.add_identity(&format!("digest:{number:064}")));
+        origin.add_identity("sasl:kafka");
+        assert_eq!(origin.user_names().next(), Some("sasl:kafka"));
     }
 }

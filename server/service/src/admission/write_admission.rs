@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use tenure_store::znodes::TreeCommand;
 use tenure_store::{Command, KeyCommand, RequestOp, TxnRequest};
 
 use super::fair_queue::{FairQueue, Permit, Policy};
@@ -51,19 +50,6 @@ pub(crate) fn cost(command: &Command, size_bytes: usize) -> usize {
         _ => 0,
     };
     WRITE_BYTES + size_bytes + (ranges * RANGE_BYTES).min(MAX_BYTES / 2)
-}
-
-/// Returns the number of requests in a command that count towards a user's write rate. Pings do
-/// not count, and neither does administration, so that root can always change a rate.
-pub(crate) fn count(command: &Command) -> usize {
-    match command {
-        Command::Keys(_) | Command::Leases(_) | Command::Sessions(_) => 1,
-        Command::Znodes(TreeCommand::Batch(batch)) => {
-            batch.writes.iter().filter(|write| !write.ops().is_empty()).count()
-        }
-        Command::AsUser(wrapped) => count(&wrapped.command),
-        Command::Cluster(_) | Command::Users(_) | Command::Quotas(_) | Command::Znodes(_) => 0,
-    }
 }
 
 /// Counts the key ranges that a transaction compares or deletes. Ranges that it reads do not count,

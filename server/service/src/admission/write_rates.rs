@@ -9,15 +9,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tenure_store::QuotaLimits;
+use tenure_store::znodes::{TreeCommand, Write};
+use tenure_store::{Command, QuotaLimits};
 use tokio::time::{Duration, Instant};
 
 use crate::activity::{Origin, current_origin};
-use crate::error::{Error, Limit};
+use crate::error::Limit;
 
 /// The time for which a user can save up its rate.
 const BURST: Duration = Duration::from_secs(1);
-/// The maximum delay of a write.
+/// The maximum delay of a write of etcd's API.
 const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// The write rates of all users at this member.
@@ -29,6 +30,15 @@ pub(crate) struct WriteRates {
     refusals: AtomicU64,
 }
 
+/// The treatment of a write.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Throttle {
+    pub(crate) delay: Duration,
+    /// Whether the write is refused after the delay. Without the delay, a client that retries at
+    /// once would load the member more than it does without a rate.
+    pub(crate) is_refused: bool,
+}
+
 struct Bucket {
     limits: QuotaLimits,
     /// The time until which the admitted writes have used up the rate.
@@ -36,13 +46,19 @@ struct Bucket {
 }
 
 impl Bucket {
-    /// Returns the delay of some writes; `None` if it would be too long.
-    fn reserve(&mut self, now: Instant, writes: usize, bytes: usize) -> Option<Duration> {
+    /// Returns the delay of some writes; `None` if it would exceed `max`.
+    fn reserve(
+        &mut self,
+        now: Instant,
+        writes: usize,
+        bytes: usize,
+        max: Duration,
+    ) -> Option<Duration> {
         let delay = self.used_until.saturating_duration_since(now + BURST);
         let share = |amount: usize, rate: Option<u64>| {
             rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(amount as f64 / rate as f64))
         };
-        (delay <= MAX_DELAY).then(|| {
+        (delay <= max).then(|| {
             let cost = share(writes, self.limits.count).max(share(bytes, self.limits.bytes));
             self.used_until = self.used_until.max(now) + cost;
             delay
@@ -75,24 +91,61 @@ impl WriteRates {
         origin.user_names().find_map(|name| Some(buckets.get(name)?.limits))
     }
 
-    /// Charges writes to the user of the current request, and returns how long they must wait.
-    pub(crate) fn reserve(&self, writes: usize, bytes: usize) -> Result<Duration, Error> {
-        if writes == 0 || !self.is_used.load(Relaxed) {
-            return Ok(Duration::ZERO);
+    /// Charges a command to the user of the current request.
+    pub(crate) fn reserve(&self, command: &Command) -> Throttle {
+        if !self.applies() {
+            return Throttle::default();
         }
+        let writes = count_writes(command);
+        if writes == 0 {
+            return Throttle::default();
+        }
+        let mut entry = Vec::new();
+        command.encode(&mut entry);
+        // A ZooKeeper connection has one batch at a time, and could only retry it out of turn.
+        let max = if matches!(command, Command::Znodes(_)) { Duration::MAX } else { MAX_DELAY };
+        let delay = self.charge(writes, entry.len(), max);
+        // Refusing a delete or a revocation would leave a lock held, and block other users.
+        let is_refused = delay.is_none() && command.needs_space();
+        self.refusals.fetch_add(is_refused.into(), Relaxed);
+        Throttle { delay: delay.unwrap_or(MAX_DELAY), is_refused }
+    }
+
+    /// Charges bytes that an admitted write copies within the store. They delay later writes.
+    pub(crate) fn charge_copies(&self, bytes: impl FnOnce() -> u64) {
+        if self.applies() {
+            self.charge(0, bytes() as usize, Duration::MAX);
+        }
+    }
+
+    /// Whether the user of the current request has a rate.
+    fn applies(&self) -> bool {
+        self.is_used.load(Relaxed) && self.of(&current_origin()).is_some()
+    }
+
+    fn charge(&self, writes: usize, bytes: usize, max_delay: Duration) -> Option<Duration> {
         let mut buckets = self.lock();
-        let reserve =
-            |name: &str| Some(buckets.get_mut(name)?.reserve(Instant::now(), writes, bytes));
-        let origin = current_origin();
-        let delay = origin.user_names().find_map(reserve).unwrap_or(Some(Duration::ZERO));
-        delay.ok_or_else(|| {
-            self.refusals.fetch_add(1, Relaxed);
-            Error::Overloaded(Limit::WriteRate)
-        })
+        let reserve = |name: &str| {
+            Some(buckets.get_mut(name)?.reserve(Instant::now(), writes, bytes, max_delay))
+        };
+        current_origin().user_names().find_map(reserve).unwrap_or(Some(Duration::ZERO))
     }
 
     pub(crate) fn refusals(&self) -> (Limit, u64) {
         (Limit::WriteRate, self.refusals.load(Relaxed))
+    }
+}
+
+/// Returns the number of requests in a command that count towards a rate. Pings do not count, and
+/// neither does administration, so that root can always change a rate.
+fn count_writes(command: &Command) -> usize {
+    match command {
+        Command::Keys(_) | Command::Leases(_) | Command::Sessions(_) => 1,
+        Command::Znodes(TreeCommand::Batch(batch)) => {
+            batch.writes.iter().filter(|it| !matches!(it, Write::Barrier | Write::Close)).count()
+        }
+        Command::AsUser(wrapped) => count_writes(&wrapped.command),
+        Command::Cluster(_) | Command::Users(_) | Command::Quotas(_) | Command::Znodes(_) => 0,
     }
 }
 
@@ -106,7 +159,9 @@ mod tests {
         let mut bucket =
             Bucket { limits: QuotaLimits { count: Some(2), bytes: Some(1000) }, used_until: now };
         let mut delay_ms = |after_s, bytes| {
-            bucket.reserve(now + Duration::from_secs(after_s), 1, bytes).map(|it| it.as_millis())
+            bucket
+                .reserve(now + Duration::from_secs(after_s), 1, bytes, MAX_DELAY)
+                .map(|it| it.as_millis())
         };
         let delays = [(); 7].map(|()| delay_ms(0, 1));
         assert_eq!(delays, [Some(0), Some(0), Some(0), Some(500), Some(1000), None, None]);

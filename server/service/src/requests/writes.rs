@@ -6,11 +6,12 @@ use tenure_store::znodes::TreeCommand;
 use tenure_store::{
     CallerCommand, Command, LeaseResponse, Operation, Rejection, Response, SessionCommand,
 };
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Instant, sleep};
 
 use crate::activity::note;
 use crate::admission::write_admission;
-use crate::error::Error;
+use crate::admission::write_rates::Throttle;
+use crate::error::{Error, Limit};
 use crate::member::value_reader::ValueReader;
 use crate::service::{Executed, Serial, Service};
 
@@ -24,8 +25,7 @@ struct Checked {
     proposal: Proposal,
     /// The number of bytes that admission control charges.
     cost: usize,
-    /// The time for which the write rate of the user delays the write.
-    delay: Duration,
+    throttle: Throttle,
 }
 
 impl Service {
@@ -87,9 +87,9 @@ impl Service {
         let command = Command::Znodes(command);
         let needs_space = command.needs_space();
         let cost = write_admission::cost(&command, size_bytes);
-        let delay =
-            self.shared.write_rates.reserve(write_admission::count(&command), size_bytes)?;
-        self.propose(Ok(Checked { proposal: Proposal(command), cost, delay }), |_| Ok(())).await?;
+        let throttle = self.shared.write_rates.reserve(&command);
+        self.propose(Ok(Checked { proposal: Proposal(command), cost, throttle }), |_| Ok(()))
+            .await?;
         if needs_space {
             self.shared.no_space.lower();
         }
@@ -110,9 +110,12 @@ impl Service {
         respond: fn(Written) -> Result<T, Error>,
     ) -> impl Future<Output = Result<T, Error>> {
         async move {
-            let &Checked { cost, delay, .. } = checked.as_ref().map_err(Error::clone)?;
-            if !delay.is_zero() {
-                Box::pin(sleep(delay)).await;
+            let &Checked { cost, throttle, .. } = checked.as_ref().map_err(Error::clone)?;
+            if !throttle.delay.is_zero() {
+                Box::pin(sleep(throttle.delay)).await;
+            }
+            if throttle.is_refused {
+                return Err(Error::Overloaded(Limit::WriteRate));
             }
             let admission = async {
                 self.shared.writes.admit(cost).await.map_err(|error| self.not_admitted(error))
@@ -185,12 +188,11 @@ impl Service {
         if size_bytes > self.shared.max_request_bytes {
             return Err(Failure::TooLarge.into());
         }
-        let delay =
-            self.shared.write_rates.reserve(write_admission::count(&command), size_bytes)?;
+        let throttle = self.shared.write_rates.reserve(&command);
         if let Some(caller) = self.caller().cloned() {
             command = Command::AsUser(CallerCommand { caller, command: Box::new(command) });
         }
-        Ok(Checked { proposal: Proposal(command), cost, delay })
+        Ok(Checked { proposal: Proposal(command), cost, throttle })
     }
 
     /// Rejects a proposal that needs a value which this member can neither read nor repair.
@@ -202,6 +204,7 @@ impl Service {
             Ok((state, _)) => state,
             Err(_) => self.shared.member.inspect(|replica| replica.store().snapshot()).await?,
         };
+        self.shared.write_rates.charge_copies(|| state.copied_bytes(&proposal.0));
         if !state.is_heavy(&proposal.0, MAX_CHECKED_KEYS) {
             return Ok(proposal);
         }

@@ -50,10 +50,12 @@ async fn a_quota_stops_only_the_growth_of_its_prefix_and_survives_a_restore() {
 #[tokio::test]
 async fn a_write_rate_limits_its_user_on_both_protocols() {
     let site = Site::start(1, &[]).await;
-    site.run(&format!("quota set-rate ann --bytes 10 {ROOT}"));
-    site.run(&format!("put /app/a {} {ANN}", "x".repeat(10_000)));
+    site.run(&format!("put /app/a {} {ANN}", "x".repeat(100_000)));
+    site.run(&format!("quota set-rate ann --bytes 100 {ROOT}"));
+    site.run(&format!("put /app/a --ignore-value {ANN}"));
     site.assert_fails(&format!("put /app/b 1 {ANN}"), "write_rate");
     site.run(&format!("get /app/a {ANN}"));
+    site.run(&format!("del /app/a {ANN}"));
     site.run(&format!("put /app/b 1 {ROOT}"));
     site.run(&format!("quota remove-rate ann {ROOT}"));
     site.run(&format!("put /app/b 1 {ANN}"));

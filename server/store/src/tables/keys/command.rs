@@ -49,6 +49,15 @@ pub enum KeyResponse {
 }
 
 impl KeyCommand {
+    /// Calls `visit` with each put, in any branch.
+    pub(crate) fn for_each_put(&self, visit: &mut dyn FnMut(&PutRequest)) {
+        match self {
+            Self::Put(put) => visit(put),
+            Self::Txn(txn) => for_each_put(txn, visit),
+            Self::DeleteRange(_) | Self::Compact { .. } => {}
+        }
+    }
+
     /// Validates the command, without looking at the state.
     pub(crate) fn check(&self, limits: Limits) -> Result<(), Rejection> {
         match self {
@@ -74,6 +83,16 @@ impl KeyCommand {
             Self::Txn(request) => !allowance.takes_txn(request),
             // It walks the whole history, in which one revision may have millions of changes.
             Self::Compact { .. } => true,
+        }
+    }
+}
+
+fn for_each_put(txn: &TxnRequest, visit: &mut dyn FnMut(&PutRequest)) {
+    for operation in txn.success.iter().chain(&txn.failure) {
+        match operation {
+            RequestOp::Put(put) => visit(put),
+            RequestOp::Txn(txn) => for_each_put(txn, visit),
+            RequestOp::Range(_) | RequestOp::DeleteRange(_) | RequestOp::Unset => {}
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::checkpoint::part::{Header, Progress};
 use crate::hash::Hasher;
 use crate::table::{Items, Table};
 use crate::wire::{DecodeError, Reader, put_varint};
-use crate::{Cursor, KeyCommand, PutRequest, RequestOp, TxnRequest};
+use crate::{Cursor, KeyCommand, PutRequest};
 
 const DOMAIN: u64 = 0x71_756f_7461;
 
@@ -181,11 +181,7 @@ impl Quotas {
                 quota.bytes = quota.bytes.saturating_add((put.key.len() + put.value.len()) as u64);
             }
         };
-        match command {
-            KeyCommand::Put(put) => add(put),
-            KeyCommand::Txn(txn) => for_each_put(txn, &mut add),
-            KeyCommand::DeleteRange(_) | KeyCommand::Compact { .. } => {}
-        }
+        command.for_each_put(&mut add);
         self.admit(&usage).is_err()
     }
 
@@ -225,16 +221,6 @@ impl Quotas {
     pub(crate) fn check_usage(&self, keys: &Keys) {
         let is_exact = self.recount(keys).0.iter().eq(self.prefixes());
         assert!(is_exact, "the usage of a quota is that of the keys with its prefix");
-    }
-}
-
-fn for_each_put(txn: &TxnRequest, visit: &mut dyn FnMut(&PutRequest)) {
-    for operation in txn.success.iter().chain(&txn.failure) {
-        match operation {
-            RequestOp::Put(put) => visit(put),
-            RequestOp::Txn(txn) => for_each_put(txn, visit),
-            RequestOp::Range(_) | RequestOp::DeleteRange(_) | RequestOp::Unset => {}
-        }
     }
 }
 
