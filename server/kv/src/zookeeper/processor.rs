@@ -365,6 +365,11 @@ impl<T> Processor<T> {
         taken
     }
 
+    /// The responses of connection `id` that were not taken yet.
+    pub fn untaken_output(&mut self, id: u64) -> impl Iterator<Item = &mut Output<T>> {
+        self.connections.get_mut(&id).into_iter().flat_map(|it| &mut it.output).map(|(_, it)| it)
+    }
+
     /// Closes connection `id`, and discards its output.
     fn abort(&mut self, id: u64) {
         self.close(id);

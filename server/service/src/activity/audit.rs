@@ -123,6 +123,10 @@ impl Line {
         self.text("session", &record.session().unwrap_or_default());
         self.text("detail", &record.detail);
         self.text("result", record.result);
+        if record.is_applied && record.verdict != Verdict::Succeeded {
+            self.name("applied");
+            self.0 += "true";
+        }
         self.text("error", &escape(record.error.as_bytes()));
         self.number("revision", non_zero(record.revision as u64));
         self.number("deleted", record.deleted.map(|count| count as u64));

@@ -80,11 +80,13 @@ impl Record {
     /// Notes the result of a command.
     pub(crate) fn on_written(&mut self, written: &Written) {
         self.revision = written.revision;
+        self.is_applied = written.result.is_ok();
         if let Ok(Response::Keys(KeyResponse::DeleteRange(response))) = &written.result {
             self.deleted = Some(response.deleted);
         } else if let Ok(Response::Keys(KeyResponse::Txn(response))) = &written.result {
             self.list_writes(Some(response));
         }
+        self.pending = None;
     }
 
     /// Lists the writes of a transaction that `response` confirms, or all if there is no response.

@@ -87,10 +87,12 @@ pub struct Record {
     pub detail: String,
     /// Whether `writes` is needed, which only the audit log does.
     pub lists_writes: bool,
-    /// The writes that a transaction or a multi has executed; after a failure, all that it has.
+    /// The writes that a transaction or a multi has executed; all if its outcome is unknown.
     pub writes: Vec<KeyWrite>,
     /// The operations of a transaction, until its response shows which were executed.
     pub(super) pending: Option<Box<Step>>,
+    /// Whether a write of etcd's API has taken effect. Its response may still fail.
+    pub is_applied: bool,
     /// The number of keys that a range delete has deleted.
     pub deleted: Option<i64>,
     /// The size of the request on the wire, in bytes.
@@ -146,6 +148,7 @@ impl Record {
             lists_writes: false,
             writes: Vec::new(),
             pending: None,
+            is_applied: false,
             deleted: None,
             request_bytes: 0,
             response_bytes: 0,

@@ -38,7 +38,8 @@ pub fn current_origin() -> Origin {
 
 /// An exporter of traces.
 pub trait Tracer: Send + Sync + fmt::Debug {
-    /// Decides whether to trace a request that has just ended, and queues its spans. Must not block.
+    /// Decides whether to trace a request that has just ended, and queues its spans. Must not
+    /// block.
     fn on_request(&self, record: &Record, ended: Instant);
 }
 
@@ -126,7 +127,10 @@ impl Recorder {
         self.load().at(ended).add(&record.origin, &record.key, &load);
         self.log.write(record, ended);
         if let Some(audit) = self.options.audit.as_ref().filter(|audit| audit.wants(record)) {
-            record.list_writes(None);
+            // Long lines for requests without an effect would only rotate the others away.
+            if record.admitted.is_some() {
+                record.list_writes(None);
+            }
             audit.push(record, ended - record.began, self.host.unix_time());
         }
         if let Some(tracer) = &self.options.tracer {

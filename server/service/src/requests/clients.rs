@@ -24,7 +24,7 @@ pub struct HeldKey {
     pub created: i64,
     /// The key or path.
     pub key: Bytes,
-    /// Its lease or session.
+    /// The lease or session.
     pub owner: Owner,
     /// The client that has last used `owner` through this member, and a number that is highest at
     /// the member that was used last.
@@ -80,7 +80,8 @@ impl Service {
         self.recorder().holders().get(owner).map(|it| (it.origin.clone(), it.stamp))
     }
 
-    /// Lists the oldest leased keys and ephemeral znodes at or below `name`, and counts all of them.
+    /// Lists the oldest leased keys and ephemeral znodes at or below `name`, and counts all of
+    /// them.
     ///
     /// # Errors
     ///
@@ -122,6 +123,7 @@ impl Service {
     pub async fn end_session(&self, id: i64) -> Result<Executed<bool>, Error> {
         let exists = self.read().await?.state.tree().session(id).is_some();
         let Executed { revision, .. } = self.execute(TreeCommand::EndSession(id), 0).await?;
+        note(|record| record.is_applied = exists);
         Ok(Executed { response: exists, revision })
     }
 }

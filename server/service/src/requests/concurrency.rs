@@ -14,9 +14,10 @@ use tenure_store::{
     KeyValue, LeaseCommand, RangeRequest, Rejection, RequestOp, Snapshot, TxnRequest, TxnResponse,
 };
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio::time::sleep;
 
-use crate::activity::{KeyWrite, Recording, current_origin, note};
+use crate::activity::{Class, Recording, current_origin, note};
 use crate::admission::memory_budget::{self, Reservation};
 use crate::error::Error;
 use crate::service::{Executed, Service};
@@ -103,7 +104,6 @@ impl Service {
         note(|record| {
             record.owner = Some(Owner::Lease(held.claim.lease));
             record.revision = held.revision;
-            record.writes.push(KeyWrite::new("put", held.claim.key.clone()));
         });
         Ok(held)
     }
@@ -160,10 +160,8 @@ impl LockWaiter {
     /// Writes the waiter's key to the lock's queue, without retrying. If the key already exists, it
     /// keeps its position.
     async fn claim(&self) -> Result<HeldLock, Error> {
-        let written = self
-            .service
-            .execute_for_lock(lock::enqueue(&self.name, self.lease, self.value.clone()))
-            .await?;
+        let request = lock::enqueue(&self.name, self.lease, self.value.clone());
+        let written = self.recorded("LockEnqueue", self.service.execute_for_lock(request)).await?;
         let revision = written.revision;
         Ok(HeldLock { claim: Claim::from_response(written.response, revision), revision })
     }
@@ -294,7 +292,8 @@ impl LockWaiter {
         if self.has_own_lease {
             self.end_own_lease().await;
         } else if claim.is_unheld() || self.waits(claim).await {
-            let _ = self.service.execute_for_lock(claim.withdrawal()).await;
+            let withdrawal = self.service.execute_for_lock(claim.withdrawal());
+            let _ = self.recorded("LockWithdraw", withdrawal).await;
         }
     }
 
@@ -307,8 +306,28 @@ impl LockWaiter {
 
     async fn end_own_lease(&self) {
         if self.has_own_lease && self.lease != 0 {
-            let _ = self.service.execute(LeaseCommand::Revoke { id: self.lease }, 0).await;
+            let revoke =
+                async { self.service.execute(LeaseCommand::Revoke { id: self.lease }, 0).await };
+            let _ = self.recorded("LeaseRevoke", revoke).await;
         }
+    }
+
+    /// Gives a write a record of its own, because the call may wait for long, or have ended.
+    async fn recorded<T>(
+        &self,
+        call: &'static str,
+        write: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let mut recording =
+            self.service.recorder().begin(current_origin(), call, Class::Write, Instant::now());
+        recording.owner = Some(Owner::Lease(self.lease));
+        let result = recording.scope(Box::pin(write)).await;
+        match &result {
+            Ok(_) => recording.succeed(),
+            Err(Error::Failed(_)) => recording.result = "Unavailable",
+            Err(_) => recording.result = "Aborted",
+        }
+        result
     }
 }
 

@@ -267,6 +267,7 @@ impl Connection {
             }
             let is_stalled = started > self.taken_at + STALL;
             let pinned_bytes = if is_stalled {
+                self.finish_waiting_records();
                 self.server.lock().processor.pinned_bytes(self.id) as usize
             } else {
                 0
@@ -516,6 +517,7 @@ async fn send(
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        self.finish_waiting_records();
         let metrics = &self.server.service.metrics().zookeeper;
         let mut state = self.server.lock();
         state.processor.remove(self.id);

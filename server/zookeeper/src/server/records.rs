@@ -149,6 +149,12 @@ impl Records {
             Err(code) | Ok(Response::Aborted(_, code)) => {
                 record.result = code.name();
                 record.verdict = verdict(*code);
+                if let Ok(Response::Aborted(at, _)) = result
+                    && let Some(failed) = record.writes.get(*at)
+                {
+                    record.key = failed.key.clone();
+                }
+                record.writes.clear();
                 metrics.errors.get_or_create(&[("call", record.call), ("code", code.name())]).inc();
             }
             Ok(response) => {

@@ -151,6 +151,7 @@ async fn who_holds_this_lock() {
     let _waiter = spawn(&site, &format!("lock /locks/job --ttl 600 {ROOT}"));
     let found = site.json(who, |it| it["count"] == 2).await;
     assert!(found["keys"][0]["user"] == "ann" && found["keys"][1]["user"] == "root", "{found}");
+    site.json("audit /locks/ --prefix audit-*.log", |it| it["writes"][1]["user"] == "root").await;
 
     let mut session = site.session(40_000).await;
     for (path, flags) in [

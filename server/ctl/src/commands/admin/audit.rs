@@ -51,10 +51,14 @@ fn is_ending(line: &Value) -> bool {
     ["Ended", "Expired"].iter().any(|suffix| text(line, "call").ends_with(suffix))
 }
 
+fn may_be_executed(line: &Value) -> bool {
+    line["applied"] == true || EFFECTIVE.contains(&text(line, "result"))
+}
+
 impl AuditArguments {
     /// Returns the first write of a line that matches.
     fn find<'a>(&self, line: &'a Value) -> Option<&'a Value> {
-        if !EFFECTIVE.contains(&text(line, "result")) || line["deleted"] == 0 {
+        if !may_be_executed(line) || line["deleted"] == 0 {
             return None;
         }
         match line["writes"].as_array() {
@@ -119,41 +123,59 @@ pub(crate) fn audit(options: &Options, arguments: &AuditArguments) -> Result<(),
         let message = "no such write is in these files; each member logs only its own clients";
         return Err(Failure::new(exit::ERROR, message));
     }
-    let mut endings: Vec<&mut Value> = found.values_mut().filter(|it| is_ending(it)).collect();
-    if !endings.is_empty() {
-        arguments
-            .for_each_line(|line| endings.iter_mut().for_each(|ending| attribute(ending, &line)))?;
-    }
+    attribute(arguments, found.values_mut().filter(|it| is_ending(it)).collect())?;
     report.table("writes", found.values().map(row));
     report.field("gaps", gaps);
     report.print()
 }
 
-/// Copies the client of `line` to an ending, if that client has caused it.
-fn attribute(ending: &mut Value, line: &Value) {
+/// Completes each ending with the client that has caused it.
+fn attribute(arguments: &AuditArguments, endings: Vec<&mut Value>) -> Result<(), Failure> {
+    if endings.is_empty() {
+        return Ok(());
+    }
+    let mut causes = vec![Value::Null; endings.len()];
+    arguments.for_each_line(|line| {
+        for (ending, cause) in endings.iter().zip(&mut causes) {
+            if evidence(ending, &line) > evidence(ending, cause) {
+                cause.clone_from(&line);
+            }
+        }
+    })?;
+    for (ending, cause) in endings.into_iter().zip(causes).filter(|(_, it)| !it.is_null()) {
+        let of_request: &[&str] =
+            if text(ending, "call").ends_with("Ended") { &["call", "result"] } else { &[] };
+        for field in ["address", "user", "member"].iter().chain(of_request) {
+            ending[field] = cause[field].clone();
+        }
+    }
+    Ok(())
+}
+
+/// Ranks `line` as the cause of an ending: by whether that is certain, and then by its time.
+fn evidence<'a>(ending: &Value, line: &'a Value) -> Option<(bool, &'a str)> {
     let is_related = ["lease", "session"].iter().all(|field| ending[field] == line[field]);
-    if !is_related || line["address"].is_null() || !EFFECTIVE.contains(&text(line, "result")) {
-        return;
+    if !is_related || line["address"].is_null() || !may_be_executed(line) {
+        return None;
     }
     // The id of a lease can be used again.
-    let is_same_write = line["revision"].is_null() || line["revision"] == ending["revision"];
-    let fields: &[&str] = match (text(ending, "call"), text(line, "call")) {
-        ("LeaseEnded", "LeaseRevoke") if !is_same_write => return,
-        ("LeaseEnded", "LeaseRevoke") | ("SessionEnded", "closeSession" | "EndSession") => {
-            &["call", "address", "user", "member"]
+    let is_same_write = line["revision"] == ending["revision"];
+    let time = text(line, "time");
+    let is_certain = match (text(ending, "call"), text(line, "call")) {
+        ("LeaseEnded", "LeaseRevoke") if is_same_write || line["revision"].is_null() => {
+            is_same_write
         }
-        (own, other) if own == other && is_same_write => &["address", "user", "member"],
+        ("SessionEnded", "closeSession" | "EndSession") => line["result"] == "OK",
+        (own, other) if own == other && is_same_write => true,
         // The member that the client used may have restarted, and forgotten it.
-        ("LeaseExpired", "LeaseGrant") | ("SessionExpired", "createSession")
-            if ending["address"].is_null() =>
+        ("LeaseExpired", "LeaseGrant") | ("SessionExpired", "createSession" | "resumeSession")
+            if time < text(ending, "time") =>
         {
-            &["address", "user", "member"]
+            false
         }
-        _ => return,
+        _ => return None,
     };
-    for field in fields {
-        ending[field] = line[field].clone();
-    }
+    Some((is_certain, time))
 }
 
 fn row(line: &Value) -> Row {
@@ -172,4 +194,23 @@ fn row(line: &Value) -> Row {
         ("lease_or_session", cell(if line["lease"].is_null() { "session" } else { "lease" })),
         ("member", cell("member")),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_confirmed_revocation_outranks_one_with_an_unknown_outcome() {
+        let ending = json!({"call": "LeaseEnded", "lease": "7", "revision": 5});
+        let revoke = |result, revision: Option<i64>| {
+            json!({"call": "LeaseRevoke", "lease": "7", "address": "local",
+                   "result": result, "revision": revision})
+        };
+        let unknown = revoke("Unavailable", None);
+        assert!(evidence(&ending, &revoke("OK", Some(5))) > evidence(&ending, &unknown));
+        assert!(evidence(&ending, &unknown) > evidence(&ending, &revoke("OK", Some(3))));
+    }
 }

@@ -35,6 +35,28 @@ impl Connection {
         }
     }
 
+    /// Finishes the records of the responses that wait for the client to read. Otherwise a client
+    /// could keep its writes out of the audit log for as long as it likes.
+    pub(super) fn finish_waiting_records(&mut self) {
+        let now = Instant::now();
+        let mut finished = Vec::new();
+        for output in &mut self.outputs {
+            if let Output::Response { tag, .. } = output {
+                finished.extend(tag.recording.take());
+            }
+        }
+        for output in self.server.lock().processor.untaken_output(self.id) {
+            if let Output::Response { tag, zxid, result } = output
+                && let Some(mut recording) = tag.recording.take()
+            {
+                self.records.on_result(&mut recording, *zxid, result, now);
+                finished.push(recording);
+            }
+        }
+        // The lines are written without the lock.
+        drop(finished);
+    }
+
     /// Encodes the next chunk of output, if the previous chunk has been sent.
     pub(super) async fn encode(&mut self, has_read_only_flag: bool) -> io::Result<()> {
         let is_sent = self.out.is_empty();
