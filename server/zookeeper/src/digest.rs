@@ -32,6 +32,15 @@ impl DigestAlgorithm {
         hash_len(id.as_bytes()).is_some_and(|len| Self::names_for(len).contains(&self.name()))
     }
 
+    /// Returns the user name in a digest id. It is empty if the credentials had no colon, because
+    /// the id then begins with the whole secret.
+    pub fn user_of(id: &[u8]) -> &[u8] {
+        let user = id.split(|&byte| byte == b':').next().unwrap_or_default();
+        let is_secret =
+            (0..ALGORITHMS.len()).any(|at| id.ends_with(Self(at).hash(user).as_bytes()));
+        if is_secret { b"" } else { user }
+    }
+
     /// Returns the Base64-encoded hash of `USER:PASSWORD`, as it appears in a digest id.
     pub(crate) fn hash(self, credentials: &[u8]) -> String {
         BASE64_STANDARD.encode(digest::digest(ALGORITHMS[self.0].1, credentials))

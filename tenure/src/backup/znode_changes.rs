@@ -11,6 +11,7 @@ use tenure_store::znodes::{
     WriteResult,
 };
 use tenure_store::{Command, Store};
+use tenure_zookeeper::DigestAlgorithm;
 
 /// One change of a znode. The changes of a transaction have the same zxid and author.
 pub(super) struct ZnodeChange {
@@ -30,10 +31,12 @@ pub(super) fn find(mut before: Store, entry: &Entry, command: &Command) -> Vec<Z
     if let TreeCommand::Batch(batch) = tree_command {
         return of_batch(batch, &effects);
     }
+    let cause =
+        if matches!(tree_command, TreeCommand::EndSession(_)) { "killed" } else { "expired" };
     let of_cluster = |effect: &Effect| {
         let Effect::Changed(change) = effect else { return None };
         let author = match change.node.kind() {
-            Kind::Ephemeral(session) => format!("session {session:#x} (expired)").into(),
+            Kind::Ephemeral(session) => format!("session {session:#x} ({cause})").into(),
             Kind::Container => "(empty container)".into(),
             Kind::Ttl(_) => "(TTL expired)".into(),
             Kind::Persistent => "(no session)".into(),
@@ -96,7 +99,6 @@ fn without_events(write: &Write, zxid: i64, author: &Rc<str>) -> Vec<ZnodeChange
 
 /// Formats an identity after a space, without the password hash of the digest scheme.
 fn describe(Identity { scheme, id }: &Identity) -> String {
-    let is_end = |&byte: &u8| *scheme == Scheme::Digest && byte == b':';
-    let name = id.split(is_end).next().unwrap_or_default();
+    let name = if *scheme == Scheme::Digest { DigestAlgorithm::user_of(id) } else { id };
     format!(" {}:{}", scheme.name(), name.escape_ascii())
 }
