@@ -13,6 +13,7 @@ import (
 
 	v3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+	election "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"google.golang.org/grpc/metadata"
 )
 
@@ -120,7 +121,14 @@ var rangeShapes = []shape{
 		return repeat(100, func(at int) { expect(len(getFrom(at, v3.WithRev(revision)).Kvs), 0) })
 	}},
 	ranges("range", "all of N keys"),
-	ranges("keys-only", "the same without values", v3.WithKeysOnly()),
+	{"range-stream", "all of N keys, as a stream", 50_000, 0.8, func(n int) func() {
+		fill(n)
+		return repeat(20, func(at int) {
+			chunks := must(etcd().GetStream(ctx, key(at), v3.WithRange("k0")))
+			expect(len(must(v3.GetStreamToGetResponse(chunks)).Kvs), n-at)
+		})
+	}},
+	ranges("keys-only", "all of N keys, without values", v3.WithKeysOnly()),
 	ranges("count", "the count of N keys", v3.WithCountOnly()),
 	ranges("last-keys", "the last 10 of N keys", v3.WithLimit(10), v3.WithSort(v3.SortByKey, v3.SortDescend)),
 	ranges("last-modified", "the 10 newest of N keys", v3.WithLimit(10), v3.WithSort(v3.SortByModRevision, v3.SortDescend)),
@@ -275,6 +283,21 @@ var leaseShapes = []shape{
 		lease := grant(1)[0]
 		fill(n, v3.WithLease(lease))
 		return func() { must(etcd().Revoke(ctx, lease)) }
+	}},
+	{"election", "a leader proclaims and is looked up, before N candidates", 400, 0.8, func(n int) func() {
+		lease := func() int64 { return int64(must(etcd().Grant(ctx, 600)).ID) }
+		client, name := election.NewElectionClient(etcd().ActiveConnection()), []byte("k")
+		leader := must(client.Campaign(ctx, &election.CampaignRequest{Name: name, Lease: lease()})).Leader
+		for range n {
+			go client.Campaign(ctx, &election.CampaignRequest{Name: name, Lease: lease()})
+		}
+		for int(must(etcd().Get(ctx, "k/", v3.WithPrefix(), v3.WithCountOnly())).Count) <= n {
+			time.Sleep(100 * time.Millisecond)
+		}
+		return repeat(500, func(int) {
+			must(client.Proclaim(ctx, &election.ProclaimRequest{Leader: leader, Value: []byte(small)}))
+			must(client.Leader(ctx, &election.LeaderRequest{Name: name}))
+		})
 	}},
 	{"lock", "N clients queue for a lock", 400, 0.8, func(n int) func() {
 		return func() {

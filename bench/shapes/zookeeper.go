@@ -1,9 +1,11 @@
 package main
 
 import (
+	"encoding/binary"
 	"fmt"
 	"io"
 	"log"
+	"math"
 	"time"
 
 	"github.com/go-zookeeper/zk"
@@ -114,6 +116,38 @@ var zooKeeperShapes = []shape{
 		return func() { time.Sleep(time.Duration(n) * time.Second) }
 	}},
 	// This shape comes last, because its sessions outlive the program.
+	znodes("zk-set-watches", "sessions restore N watches, as after a reconnect", 20_000, 0.8, func(conn *zk.Conn, root string, n int) func() {
+		createChildren(conn, root, n, 0)
+		fields := []any{int64(math.MaxInt64), int32(n)}
+		for at := range n {
+			fields = append(fields, child(root, at))
+		}
+		return repeat(20, func(int) {
+			session := openRaw()
+			session.call(opSetWatches, append(fields, int32(0), int32(0))...)
+			session.call(opClose)
+		})
+	}),
+	znodes("zk-add-watch", "N recursive watches are added, and others' znodes created", 8000, 0.8, func(conn *zk.Conn, root string, n int) func() {
+		return func() {
+			session := openRaw()
+			for at := range n {
+				session.call(opAddWatch, child(root+"/watched", at), int32(1))
+			}
+			createChildren(conn, root, 2000, 0)
+			session.call(opClose)
+		}
+	}),
+	znodes("zk-get-ephemerals", "a session lists its N ephemerals", 4000, 0.8, func(_ *zk.Conn, root string, n int) func() {
+		session := openRaw()
+		for at := range n {
+			session.call(opCreate, child(root, at), "", int32(1), int32(zk.PermAll), "world", "anyone", int32(zk.FlagEphemeral))
+		}
+		return func() {
+			repeat(500, func(int) { expect(int(binary.BigEndian.Uint32(session.call(opGetEphemerals, root))), n) })()
+			session.call(opClose)
+		}
+	}),
 	{"zk-idle", "N idle sessions of 30 s, for 20 s", 1000, 0.8, func(n int) func() {
 		// Spreads the pings over their interval.
 		parallel(n, n, func(at int) {
