@@ -1,6 +1,7 @@
 //! The ZooKeeper watches of all connections of a member. Watches end with their connection; the
 //! client sets them again when it reconnects.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -94,11 +95,11 @@ impl Watches {
     }
 
     pub(super) fn add(&mut self, connection: u64, path: &[u8], kind: WatchKinds) {
-        self.set(connection, path, self.kinds(connection, path) | kind.0);
+        self.update(connection, path.into(), |before| before | kind.0);
     }
 
     pub(super) fn remove(&mut self, connection: u64, path: &[u8], kinds: WatchKinds) {
-        self.set(connection, path, self.kinds(connection, path) & !kinds.0);
+        self.update(connection, path.into(), |before| before & !kinds.0);
     }
 
     /// Removes a connection's watches on up to `count` paths, and returns whether it has finished.
@@ -110,7 +111,7 @@ impl Watches {
                 self.by_connection.remove(&connection);
                 return true;
             };
-            self.set(connection, &path, 0);
+            self.update(connection, path, |_| 0);
         }
         false
     }
@@ -157,7 +158,7 @@ impl Watches {
                     }
                 }
                 if consumed != 0 {
-                    self.set(connection, &path, kinds & !consumed);
+                    self.update(connection, path.clone(), |_| kinds & !consumed);
                 }
                 if events != 0 {
                     fired.push((connection, events));
@@ -172,39 +173,46 @@ impl Watches {
         watchers.binary_search_by_key(&connection, |(id, _)| *id).map_or(0, |at| watchers[at].1)
     }
 
-    fn set(&mut self, connection: u64, path: &[u8], kinds: u8) {
-        let before = self.kinds(connection, path);
+    /// Changes the kinds of a connection's watches on a path, with one search for the path.
+    fn update(&mut self, connection: u64, path: Arc<[u8]>, change: impl Fn(u8) -> u8) {
+        let mut entry = match self.by_path.entry(path) {
+            Entry::Occupied(entry) => entry,
+            Entry::Vacant(_) if change(0) == 0 => return,
+            Entry::Vacant(entry) => {
+                entry.insert_entry(PathWatches { watchers: Vec::with_capacity(1), counts: [0; 4] })
+            }
+        };
+        let path = entry.key().clone();
+        let PathWatches { watchers, counts } = entry.get_mut();
+        let position = watchers.binary_search_by_key(&connection, |(id, _)| *id);
+        let before = position.map_or(0, |at| watchers[at].1);
+        let kinds = change(before);
         if before == kinds {
             return;
         }
         let is_recursive = |kinds: u8| usize::from(kinds & WatchKinds::RECURSIVE.0 != 0);
         self.count = self.count + kinds.count_ones() as usize - before.count_ones() as usize;
         self.recursive = self.recursive + is_recursive(kinds) - is_recursive(before);
-        let shared =
-            self.by_path.get_key_value(path).map_or_else(|| path.into(), |(path, _)| path.clone());
-        let unwatched = || PathWatches { watchers: Vec::with_capacity(1), counts: [0; 4] };
-        let PathWatches { watchers, counts } =
-            self.by_path.entry(shared.clone()).or_insert_with(unwatched);
         for (bit, count) in counts.iter_mut().enumerate() {
             *count = *count + u32::from(kinds >> bit & 1) - u32::from(before >> bit & 1);
         }
-        match watchers.binary_search_by_key(&connection, |(id, _)| *id) {
+        match position {
             Ok(at) if kinds != 0 => watchers[at].1 = kinds,
             Ok(at) => {
                 watchers.remove(at);
                 if watchers.is_empty() {
-                    self.by_path.remove(path);
+                    entry.remove();
                 }
                 if let Some(own) = self.by_connection.get_mut(&connection) {
-                    own.paths.remove(path);
+                    own.paths.remove(&path);
                     own.bytes -= WATCH_BYTES + path.len();
                 }
             }
             Err(at) => {
                 watchers.insert(at, (connection, kinds));
                 let own = self.by_connection.entry(connection).or_default();
-                own.paths.insert(shared);
                 own.bytes += WATCH_BYTES + path.len();
+                own.paths.insert(path);
             }
         }
     }
