@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -54,7 +55,8 @@ impl LogThrottle {
 /// does not hide other reasons.
 #[derive(Default)]
 pub struct ReasonThrottle {
-    reasons: BTreeMap<String, LogThrottle>,
+    /// The throttles, by a hash of their reason.
+    reasons: BTreeMap<u64, LogThrottle>,
     /// The shared throttle for all reasons beyond the first [`MAX_REASONS`].
     overflow: LogThrottle,
 }
@@ -63,7 +65,7 @@ impl ReasonThrottle {
     /// Records an occurrence of `reason`. If a message should be logged now, returns the number of
     /// occurrences since the last message, including this one.
     pub fn record(&mut self, reason: String) -> Option<u64> {
-        self.record_in_burst(reason, 1)
+        self.record_in_burst(BuildHasherDefault::<DefaultHasher>::new().hash_one(reason), 1)
     }
 
     /// Like [`Self::record`], with a separate limit for each remote host.
@@ -71,8 +73,8 @@ impl ReasonThrottle {
         self.record(format!("{:?} {reason}", remote.ip()))
     }
 
-    /// Like [`Self::record`], but allows `burst` messages per minute for the reason.
-    pub fn record_in_burst(&mut self, reason: String, burst: u32) -> Option<u64> {
+    /// Like [`Self::record`], but takes a hash of the reason, and allows `burst` messages a minute.
+    pub fn record_in_burst(&mut self, reason: u64, burst: u32) -> Option<u64> {
         if self.reasons.len() == MAX_REASONS && !self.reasons.contains_key(&reason) {
             self.reasons.retain(|_, throttle| throttle.is_silent());
         }

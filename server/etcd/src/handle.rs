@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use axum::http::{HeaderMap, HeaderName};
 use futures_util::FutureExt;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
@@ -130,14 +131,14 @@ impl Handle {
     /// Unlike in etcd, a learner admits every call. Clients find learners in the member list, and
     /// many of them do not try another member after a refusal.
     pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let metadata = request.metadata();
-        if let Some(version) = metadata.get("client-api-version")
+        const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+        let headers: &HeaderMap = request.metadata().as_ref();
+        if let Some(version) = headers.get(API_VERSION)
             && std::str::from_utf8(version.as_bytes()).is_err()
         {
             return Err(ApiError::InvalidClientApiVersion.into());
         }
-        if requires_leader(metadata.as_ref()) && !self.service.leadership().borrow().is_available()
-        {
+        if requires_leader(headers) && !self.service.leadership().borrow().is_available() {
             return Err(ApiError::NoLeader.into());
         }
         Ok(())

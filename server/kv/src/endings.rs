@@ -32,11 +32,15 @@ pub struct Ending {
 pub(crate) struct LeasesAtStake(Vec<Ending>);
 
 impl LeasesAtStake {
+    #[inline]
     pub(crate) fn find(store: &Store, command: &Command) -> Option<LeasesAtStake> {
-        let (ids, is_expiry) = match command.without_caller() {
+        let command = match command.without_caller() {
+            Command::Sessions(once) => &*once.command,
+            command => command,
+        };
+        let (ids, is_expiry) = match command {
             Command::Leases(LeaseCommand::Revoke { id }) => (std::slice::from_ref(id), false),
             Command::Leases(LeaseCommand::Expire { ids }) => (&ids[..], true),
-            Command::Sessions(once) => return LeasesAtStake::find(store, &once.command),
             _ => return None,
         };
         let ending = |&id: &i64| Ending {

@@ -191,12 +191,15 @@ impl Kv {
         if let Some(garbage) = self.store.take_garbage() {
             context.drop_in_background(garbage);
         }
-        let mut endings = leases.map(|it| it.into_endings(&self.store)).unwrap_or_default();
+        let mut endings = leases.map(|it| it.into_endings(&self.store));
         if let Some(outcome) = self.store.take_outcome() {
-            endings = endings::of_znodes(command, &outcome);
+            endings = Some(endings::of_znodes(command, &outcome));
             context.notify(outcome);
         }
-        if !endings.is_empty() && !context.is_replay {
+        if let Some(endings) = endings
+            && !endings.is_empty()
+            && !context.is_replay
+        {
             context.notify(endings);
         }
         if let Some((before, revision)) = compaction

@@ -1,5 +1,6 @@
 //! Exactly-once writes: parses the session and the serial number in the metadata of a call.
 
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use tenure_api::session::{SERIAL, SESSION, SessionError};
 use tenure_service::Serial;
 use tonic::Request;
@@ -7,13 +8,13 @@ use tonic::Request;
 /// Returns the session and the serial number in a request's metadata, or `None` if it has neither.
 /// Fails if one of them is missing or malformed.
 pub(crate) fn serial<T>(request: &Request<T>) -> Result<Option<Serial>, SessionError> {
-    let metadata = request.metadata();
-    let session = metadata.get(SESSION);
-    let serial = metadata.get(SERIAL);
+    let headers: &HeaderMap = request.metadata().as_ref();
+    let session = headers.get(const { HeaderName::from_static(SESSION) });
+    let serial = headers.get(const { HeaderName::from_static(SERIAL) });
     if session.is_none() && serial.is_none() {
         return Ok(None);
     }
-    let text = |value: Option<&tonic::metadata::AsciiMetadataValue>| {
+    let text = |value: Option<&HeaderValue>| {
         value.and_then(|value| value.to_str().ok()).map(str::to_owned)
     };
     let session = text(session).and_then(|text| u64::from_str_radix(&text, 16).ok());

@@ -70,20 +70,17 @@ impl LoadTable {
     /// Adds `load` to the most precise row for `origin` and `key` that exists or has room.
     pub fn add(&mut self, origin: &Origin, key: &[u8], load: &Load) {
         let key = &key[..key.len().min(MAX_PREFIX_BYTES)];
-        let prefix = Some(directories(key, 3)).filter(|it| !it.is_empty()).unwrap_or(key);
-        if self.try_add(origin, prefix, load, 1 << 10) {
+        let [one, two, three] = directories(key);
+        if self.try_add(origin, if three.is_empty() { key } else { three }, load, 1 << 10)
+            || self.try_add(origin, two, load, 4 << 10)
+        {
             return;
         }
-        let prefix = directories(key, 2);
-        if self.try_add(origin, prefix, load, 4 << 10) {
-            return;
-        }
-        let prefix = directories(key, 1);
         let host = Origin { address: origin.address.host(), ..origin.clone() };
         let others = Origin::new(Address::Unknown, origin.protocol);
-        let _ = self.try_add(&host, prefix, load, 12 << 10)
+        let _ = self.try_add(&host, one, load, 12 << 10)
             || self.try_add(&host, b"", load, 16 << 10)
-            || self.try_add(&others, prefix, load, 17 << 10)
+            || self.try_add(&others, one, load, 17 << 10)
             || self.try_add(&others, b"", load, usize::MAX);
     }
 
@@ -110,10 +107,16 @@ impl LoadTable {
     }
 }
 
-/// Returns the first `count` directories of `key`, with the final slash.
-fn directories(key: &[u8], count: usize) -> &[u8] {
-    let slashes = (1..key.len()).filter(|&at| key[at] == b'/');
-    slashes.take(count).last().map_or(&[], |at| &key[..=at])
+/// Returns the prefixes of `key` with up to one, two and three directories, and the final slash.
+fn directories(key: &[u8]) -> [&[u8]; 3] {
+    let extend = |end: usize| {
+        let from = end.max(1).min(key.len());
+        key[from..].iter().position(|&byte| byte == b'/').map(|at| from + at + 1)
+    };
+    let one = extend(0);
+    let two = one.and_then(extend);
+    let three = two.and_then(extend);
+    [one, two.or(one), three.or(two).or(one)].map(|end| &key[..end.unwrap_or(0)])
 }
 
 /// The load of the last 30 to 60 seconds.

@@ -1,8 +1,10 @@
 //! The lines that requests leave in the member's log: refusals, administrative calls, slow requests
 //! and, at the level `debug`, all others.
 
+use std::hash::BuildHasher;
 use std::sync::{Mutex, PoisonError};
 
+use hashbrown::DefaultHashBuilder;
 use tenure_net::ReasonThrottle;
 use tokio::time::{Duration, Instant};
 use tracing::Level;
@@ -55,6 +57,7 @@ pub(super) fn non_empty(text: &str) -> Option<&str> {
 pub(super) struct RequestLog {
     /// The duration above which a request is slow.
     threshold: Duration,
+    hasher: DefaultHashBuilder,
     slow: Mutex<ReasonThrottle>,
     denied: Mutex<ReasonThrottle>,
     limited: Mutex<ReasonThrottle>,
@@ -67,7 +70,7 @@ impl RequestLog {
 
     /// Writes at most one line for a request.
     pub(super) fn write(&self, record: &Record, ended: Instant) {
-        let warn = |throttle, burst, message| warn(throttle, burst, record, ended, message);
+        let warn = |throttle, burst, message| self.warn(throttle, burst, record, ended, message);
         let is_logged = match (record.verdict, record.class) {
             (Verdict::Denied, Class::Login) => warn(&self.denied, BURST, "failed to authenticate"),
             (Verdict::Denied, _) => warn(&self.denied, BURST, "denied a request"),
@@ -90,25 +93,26 @@ impl RequestLog {
             log_record!(Level::DEBUG, record, ended, None::<u64>, "request stats");
         }
     }
-}
 
-/// Logs a warning unless its rate limit is reached, and returns whether it has.
-#[cold]
-fn warn(
-    throttle: &Mutex<ReasonThrottle>,
-    burst: u32,
-    record: &Record,
-    ended: Instant,
-    message: &str,
-) -> bool {
-    // A client can invent the user of a login, and would use up the limits of other hosts.
-    let user = record.origin.verified_user().filter(|_| record.class != Class::Login);
-    let reason =
-        format!("{} {user:?} {} {}", record.origin.address.host(), record.call, record.error);
-    let times =
-        throttle.lock().unwrap_or_else(PoisonError::into_inner).record_in_burst(reason, burst);
-    if times.is_some() {
-        log_record!(Level::WARN, record, ended, times, message);
+    /// Logs a warning unless its rate limit is reached, and returns whether it has.
+    #[cold]
+    fn warn(
+        &self,
+        throttle: &Mutex<ReasonThrottle>,
+        burst: u32,
+        record: &Record,
+        ended: Instant,
+        message: &str,
+    ) -> bool {
+        // A client can invent the user of a login, and would use up the limits of other hosts.
+        let user = record.origin.verified_user().filter(|_| record.class != Class::Login);
+        let reason =
+            self.hasher.hash_one((record.origin.address.host(), user, record.call, &record.error));
+        let times =
+            throttle.lock().unwrap_or_else(PoisonError::into_inner).record_in_burst(reason, burst);
+        if times.is_some() {
+            log_record!(Level::WARN, record, ended, times, message);
+        }
+        times.is_some()
     }
-    times.is_some()
 }

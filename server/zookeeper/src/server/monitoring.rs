@@ -160,7 +160,7 @@ impl Report {
         }
     }
 
-    /// Adds the traffic of each top-level znode, unless that would reveal protected names.
+    /// Adds the writes to each top-level znode, unless that would reveal protected names.
     fn put_namespaces(&mut self, server: &Server, statistics: &Statistics) {
         let root = server.lock().processor.tree().get(b"/").cloned();
         let is_public = server.options.required_schemes.is_empty()
@@ -168,12 +168,11 @@ impl Report {
         if !is_public && !server.options.allows_word("dump") {
             return;
         }
-        for (kind, sizes) in [("write", &statistics.written), ("read", &statistics.read)] {
-            for (name, it) in sizes {
-                let values = [it.average(), it.min, it.max, it.count, it.sum];
-                for (prefix, value) in ["avg", "min", "max", "cnt", "sum"].iter().zip(values) {
-                    self.put(format_args!("{prefix}_{name}_{kind}_per_namespace"), value);
-                }
+        for (name, it) in BTreeMap::from_iter(&statistics.written) {
+            let name = String::from_utf8_lossy(name);
+            let values = [it.average(), it.min, it.max, it.count, it.sum];
+            for (prefix, value) in ["avg", "min", "max", "cnt", "sum"].iter().zip(values) {
+                self.put(format_args!("{prefix}_{name}_write_per_namespace"), value);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tenure_kv::zookeeper::{Output, Processor};
+use tenure_kv::zookeeper::{Output, Processor, Response};
 use tenure_kv::{Owner, Proposal};
 use tenure_net::ReasonThrottle;
 use tenure_net::socket::RemoteAddr;
@@ -112,15 +112,17 @@ impl State {
                     continue;
                 }
                 statistics.latency_us.record(latency_us);
-                if let (Some(record), Ok(response)) = (recording, result) {
-                    statistics.on_success(record, response);
-                }
                 match tag.opcode {
                     opcode::AUTH | opcode::SASL => {
                         statistics.failed_logins += u64::from(result.is_err());
                     }
                     code if opcode::is_update(code) => {
                         statistics.update_latency_us.record(latency_us);
+                        if let Some(record) = recording
+                            && !matches!(result, Err(_) | Ok(Response::Aborted(..)))
+                        {
+                            statistics.on_write(&record.key, record.request_bytes);
+                        }
                     }
                     _ => statistics.read_latency_us.record(latency_us),
                 }

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_kv::zookeeper::Response;
-use tenure_service::activity::{Class, Record};
+use hashbrown::HashMap;
 use tokio::time::Instant;
 
 /// The maximum number of top-level znodes for which quotas or traffic are reported.
@@ -64,9 +63,7 @@ pub(super) struct Statistics {
     /// The number of writes that hard limits have rejected, by [`namespace`].
     pub(super) over_quota: BTreeMap<String, u64>,
     /// The sizes of the successful writes, by [`namespace`].
-    pub(super) written: BTreeMap<String, Summary>,
-    /// The sizes of the paths and the data that were read, by [`namespace`].
-    pub(super) read: BTreeMap<String, Summary>,
+    pub(super) written: HashMap<Box<[u8]>, Summary>,
 }
 
 impl Statistics {
@@ -76,21 +73,13 @@ impl Statistics {
         *self = Statistics { election_us, leader_since, ..Statistics::default() };
     }
 
-    /// Counts the bytes of a request for the top-level znode of its path.
-    pub(super) fn on_success(&mut self, record: &Record, response: &Response) {
-        let (sizes, bytes) = match (record.class, response) {
-            (Class::Write, Response::Aborted(..)) => return,
-            (Class::Write, _) => (&mut self.written, record.request_bytes),
-            (_, Response::Node(node)) if record.call == "getData" => {
-                (&mut self.read, (node.path().len() + node.data().map_or(0, <[u8]>::len)) as u64)
-            }
-            _ => return,
-        };
-        let Some(name) = namespace(&record.key).filter(|name| !name.is_empty()) else { return };
-        if let Some(summary) = sizes.get_mut(name) {
+    /// Counts the bytes of a successful write for the top-level znode of its path.
+    pub(super) fn on_write(&mut self, path: &[u8], bytes: u64) {
+        let Some(name @ [_, ..]) = path.split(|&byte| byte == b'/').nth(1) else { return };
+        if let Some(summary) = self.written.get_mut(name) {
             summary.record(bytes);
-        } else if sizes.len() < MAX_NAMESPACES {
-            sizes.entry(name.to_owned()).or_default().record(bytes);
+        } else if self.written.len() < MAX_NAMESPACES && namespace(path).is_some() {
+            self.written.entry(name.into()).or_default().record(bytes);
         }
     }
 
