@@ -40,8 +40,8 @@ after(async () => {
 });
 
 /** Sends a request directly to the JSON gateway, bypassing the console. */
-async function call(path, body) {
-  const answer = await fetch(`http://${ENDPOINTS[0]}/v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
+async function call(path, body, at = ENDPOINTS[0]) {
+  const answer = await fetch(`http://${at}/v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
   return answer.json();
 }
 
@@ -61,6 +61,23 @@ async function reach(page, element) {
     await press(page, 'Tab');
   }
 }
+
+/** Scrolls to the view with this name, which makes it fetch its data, and returns it. */
+async function view(page, name) {
+  await leader(page);
+  const region = page.getByRole('region', { name });
+  await region.scrollIntoViewIfNeeded();
+  return region;
+}
+
+const bar = (region, list, hasText) => region.getByRole('list', { name: list }).getByRole('listitem').filter({ hasText });
+
+test('a new cluster has no keys, and only the system znodes', async (t) => {
+  const space = await view(await open(t), 'Space');
+  await space.getByText('There are no keys.').waitFor();
+  await button(space, 'Znodes').click();
+  await bar(space, 'Largest', '/zookeeper/').waitFor();
+});
 
 test('znodes can be browsed', async (t) => {
   const zk = (...args) => execFileSync(BINARY, ['zk', '--server', `127.0.0.1:${PORT + 6}`, ...args]);
@@ -145,6 +162,53 @@ test('the holder of a lock is shown, and its lock can be released', async (t) =>
   assert.ok((await next).key, 'the next one has it');
 });
 
+test('space is drawn by prefix, with history, quotas and escaped names', async (t) => {
+  for (let version = 0; version < 3; version++) tenure('put', '/big/often/k', 'x'.repeat(10_228));
+  tenure('put', '/big/<img src=x>\u202e\n/k', 'x'.repeat(10_218));
+  tenure('quota', 'set', '/big/', '--keys', '2');
+  tenure('quota', 'set', '/closed/', '--keys', '0');
+  execFileSync(BINARY, ['zk', '--server', `127.0.0.1:${PORT + 6}`, 'create', '/large', 'x'.repeat(2048)]);
+  const space = await view(await open(t), 'Space');
+  await space.locator('.icicle').getByText('/big/').click();
+  await space.getByText('40 KiB: 20 KiB in 2 keys, 20 KiB of history').waitFor();
+  const tile = space.locator('.icicle div', { hasText: 'often/' });
+  assert.deepEqual(await tile.evaluate(({ style }) => [style.height, style.getPropertyValue('--live')]), ['75%', '33.33%']);
+  await bar(space, 'Quotas', '2 of 2 keys').waitFor();
+  await button(space, '<img src=x>\\u{202e}\\u{a}/').press('Enter');
+  await space.getByText('10 KiB in 1 key, 0 B of history').waitFor();
+  await button(space, 'All').click();
+  await bar(space, 'Largest', '/big/').waitFor();
+  await bar(space, 'Quotas', '0 of 0 keys').waitFor();
+  await button(space, 'Znodes').click();
+  await bar(space, 'Largest', '/large/').getByText('2.0 KiB').waitFor();
+});
+
+test('load is summed over all members, and polled only on the screen', async (t) => {
+  const name = btoa('/busy/<b>/k');
+  const watches = [];
+  t.after(() => Promise.all(watches.map((reader) => reader.cancel())));
+  for (const at of ENDPOINTS) {
+    await call('kv/put', { key: name }, at);
+    const { body } = await fetch(`http://${at}/v3/watch`, { method: 'POST', body: JSON.stringify({ create_request: { key: name } }) });
+    watches.push(body.getReader());
+    await watches.at(-1).read();
+  }
+  const page = await open(t, address, { viewport: { width: 1280, height: 300 } });
+  const calls = [];
+  page.on('request', (request) => request.url().includes('/v3/tenure/') && calls.push(request.url()));
+  await page.getByRole('treeitem').first().waitFor();
+  await page.waitForTimeout(1500);
+  assert.deepEqual(calls, []);
+  const began = Date.now();
+  const load = await view(page, 'Load');
+  await load.getByText('at n1, n2, n3').waitFor();
+  await bar(load, 'Clients', '127.0.0.1 http').waitFor();
+  await button(load, 'Watches').click();
+  assert.deepEqual(await bar(load, 'Prefixes', '/busy/').allTextContents(), ['/busy/ 3', '/busy/<b>/ 3']);
+  await page.waitForTimeout(1500);
+  assert.ok(calls.filter((url) => url.includes('/load')).length <= 3 * Math.ceil((Date.now() - began) / 5000));
+});
+
 test('the keyboard alone is enough', async (t) => {
   tenure('put', 'by/hand', 'before');
   const page = await open(t);
@@ -217,12 +281,15 @@ test('a user sees what the user may see', async (t) => {
   await hers.getByText('You see only what the role reader may read').waitFor();
   // The secret key must not leak through the list of its lease's keys either.
   await hers.getByText('You lack the permission to list leases.').first().waitFor();
+  await bar(await view(hers, 'Space'), 'Largest', 'colour').waitFor();
+  await hers.getByText('Only a user with the role root may see the load.').waitFor();
   assert.equal(await hers.getByText('secret/').count(), 0);
   for (const name of ['Edit…', 'Delete…', 'New key…', 'Add a member…']) assert.equal(await button(hers, name).isVisible(), false, name);
 
   const nobodys = await browser.newPage();
   await nobodys.goto(await serve());
   await nobodys.getByText('Start it again with --user NAME').waitFor();
+  await nobodys.getByText('You need the permission to read a whole prefix').waitFor();
   assert.equal(await nobodys.getByRole('treeitem').count(), 0);
 });
 
@@ -245,6 +312,7 @@ test('nothing is wider than the screen', async (t) => {
     const page = await open(t, address, { viewport: { width, height: 800 } });
     await leader(page);
     await page.getByRole('treeitem').first().waitFor();
+    for (const name of ['Space', 'Load']) await (await view(page, name)).getByRole('listitem').first().waitFor();
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${width} pixels`);
   }
 });
@@ -270,7 +338,10 @@ test('it sees a leader killed, and a majority lost', async (t) => {
   const next = await leader(page, old);
   await page.getByText(`${old} does not answer`).waitFor();
   await page.getByText('2 of 3 members answer').waitFor();
+  await (await view(page, 'Load')).getByText(`The clients of ${old} (unreachable) are not counted.`).waitFor();
   kill(next);
   await page.getByRole('heading', { name: 'No leader: 1 of 3 members answers, and it takes 2' }).waitFor();
   assert.equal(await button(page, 'New key…').isVisible(), false);
+  await button(page, 'Refresh').click();
+  await page.getByText('Cannot list the quotas: there is no leader.').waitFor();
 });

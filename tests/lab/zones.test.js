@@ -118,7 +118,7 @@ test('it shows round trips, priorities, a read replica and a relayed link', asyn
   proxies[2].refused = 2;
   await link(page, 2, 3, /^relayed, \d+ ms$/);
   await link(page, 3, 2, /^relayed/);
-  const warning = page.locator('.warning');
+  const warning = page.locator('.state .warning');
   await warning.filter({ hasText: /^There is no direct connection between n2 and n3\. Another member relays/ }).waitFor();
   assert.equal(await page.locator('.ring .link.cut').count(), 1);
   await picture(page, 'zones');
@@ -138,6 +138,7 @@ test("it shows etcd's round trips, but not those of a broken link", { skip: !pro
   await allLinksAreMeasured(page);
   proxies.slice(1, 3).forEach((proxy) => proxy.close());
   await link(page, 2, 3, 'not connected');
-  await page.locator('.warning').filter({ hasText: 'from n1 to n3, or between n2 and n3', hasNotText: 'relays' }).waitFor();
+  await page.locator('.state .warning').filter({ hasText: 'from n1 to n3, or between n2 and n3', hasNotText: 'relays' }).waitFor();
+  for (const what of ['sizes by prefix', 'the load']) await page.getByText(`etcd does not report ${what}`).waitFor();
   await picture(page, 'zones-etcd');
 });

@@ -23,8 +23,10 @@ pub(super) const AUTHENTICATE: Call = Call { path: "/v3/auth/authenticate", kind
 /// The path of the member list call, from whose response the console learns the members' client
 /// URLs.
 pub(super) const MEMBER_LIST: &str = "/v3/cluster/member/list";
+/// The path of the call that reports sizes by prefix.
+pub(super) const USAGE: &str = "/v3/tenure/usage";
 
-const CALLS: [(&str, Kind); 18] = [
+const CALLS: [(&str, Kind); 21] = [
     ("/health", Kind::Probe),
     ("/metrics", Kind::Probe),
     ("/version", Kind::Probe),
@@ -36,6 +38,9 @@ const CALLS: [(&str, Kind); 18] = [
     ("/v3/lease/leases", Kind::Read),
     ("/v3/lease/timetolive", Kind::Read),
     ("/v3/maintenance/status", Kind::Read),
+    ("/v3/tenure/load", Kind::Read),
+    ("/v3/tenure/quota/list", Kind::Read),
+    (USAGE, Kind::Read),
     ("/v3/watch", Kind::Read),
     ("/v3/cluster/member/add", Kind::Write),
     ("/v3/cluster/member/promote", Kind::Write),

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -12,12 +13,14 @@ use tenure_connection::retry;
 use tenure_ctl::dial::Connector;
 use tenure_ctl::options::Options;
 
-use super::calls::{AUTHENTICATE, Call, Kind, MEMBER_LIST};
+use super::calls::{AUTHENTICATE, Call, Kind, MEMBER_LIST, USAGE};
 use super::connections::Connections;
 
 /// The size limit for member responses that the console buffers in order to parse them. Other
 /// responses are streamed to the browser.
 const MAX_READ_BYTES: usize = 4 << 20;
+/// The minimum timeout of a report of sizes, for which a member scans its state at a low priority.
+const MIN_USAGE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The only request header that is forwarded from the browser to a member. When a learner is
 /// promoted, it names the voter that the learner replaces. etcd ignores it.
 const REPLACES_HEADER: &str = "grpc-metadata-tenure-replaces";
@@ -208,6 +211,7 @@ impl Cluster {
         };
         let response = self.connections.send(endpoint, connector, call.kind, make);
         let limit = self.options.command_timeout;
+        let limit = if call.path == USAGE { limit.max(MIN_USAGE_TIMEOUT) } else { limit };
         let response = tokio::time::timeout(limit, response)
             .await
             .map_err(|_| format!("no response within {limit:?}"))??;

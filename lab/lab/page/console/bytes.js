@@ -38,6 +38,13 @@ export function textOf(bytes) {
 export const shown = (bytes) => textOf(bytes) ?? bytes.replace(/[^ -~]/g, (letter) => `\\x${letter.charCodeAt(0).toString(16).padStart(2, '0')}`);
 
 /**
+ * Formats a name for one line. Invisible characters are escaped too, since a line break or a
+ * right-to-left override could make one name look like another.
+ * @param {string} bytes
+ */
+export const label = (bytes) => shown(bytes).replace(/[\p{C}\p{Zl}\p{Zp}]/gu, (letter) => `\\u{${letter.codePointAt(0)?.toString(16)}}`);
+
+/**
  * Returns the exclusive end of the range of all keys with this prefix, or null if the range is
  * unbounded.
  * @param {string} prefix

@@ -1,5 +1,5 @@
 // The entry point of the console's page, which shows a live cluster: its members, keys, leases,
-// locks and znodes.
+// locks, znodes, space and load.
 
 import { html } from '../dom.js';
 import { Gone, hasKey } from './api.js';
@@ -12,8 +12,13 @@ import { Links } from './links.js';
 import { follow } from './live.js';
 import { Members } from './members.js';
 import { Overview } from './overview.js';
+import { Space } from './space.js';
+import { Top } from './top.js';
 import { Value, askToCreate } from './value.js';
 import { Znodes } from './znodes.js';
+
+/** The interval of the check whether the view of space or load has come on the screen. */
+const VISIBILITY_MS = 300;
 
 const main = /** @type {HTMLElement} */ (document.querySelector('main'));
 const problem = /** @type {HTMLElement} */ (document.querySelector('.problem'));
@@ -26,7 +31,7 @@ function draw() {
   isDue = true;
   requestAnimationFrame(() => {
     isDue = false;
-    [overview, members, links, keys, value, claims, znodes].forEach((view) => view.draw());
+    [overview, members, links, keys, value, claims, znodes, space, load].forEach((view) => view.draw());
     problem.textContent = cluster.problem;
     problem.hidden = !cluster.problem;
     user.textContent = cluster.rights?.user ? `signed in as ${cluster.rights.user}` : '';
@@ -57,6 +62,8 @@ const keys = new Keys(cluster, chooseKey, () => askToCreate(cluster, folder(), c
 const value = new Value(cluster);
 const claims = new Claims(cluster);
 const znodes = new Znodes(cluster);
+const space = new Space(cluster);
+const load = new Top(cluster);
 
 addEventListener('keydown', (event) => {
   const target = /** @type {HTMLElement} */ (event.target);
@@ -70,10 +77,11 @@ addEventListener('keydown', (event) => {
 });
 
 async function start() {
-  main.replaceChildren(html('div', { class: 'console' }, overview.head, overview.place, members.element, links.element, overview.pulse, keys.element, value.element, claims.element, znodes.element), teller());
+  main.replaceChildren(html('div', { class: 'console' }, overview.head, overview.place, members.element, links.element, overview.pulse, keys.element, value.element, claims.element, znodes.element, space.element, load.element), teller());
   draw();
   await cluster.start();
   claims.start();
+  for (const view of [space, load]) cluster.repeat(VISIBILITY_MS, () => view.poll());
   follow(cluster, (changes) => {
     keys.hear(changes);
     value.hear(changes);
