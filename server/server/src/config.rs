@@ -171,6 +171,9 @@ pub enum ConfigError {
     /// The flags of the continuous backup are invalid.
     #[error("{0}")]
     Backup(String),
+    /// The flags of distributed tracing are invalid.
+    #[error("{0}")]
+    Tracing(String),
     /// The member is to connect to its peers from an address that this machine does not have.
     #[error(
         "--feature-gates=SetMemberLocalAddr=true: this machine does not have the address {0}. List \

@@ -3,7 +3,7 @@
 //!
 //! A flag that has no effect in Tenure is accepted, so that existing manifests work. Its value is
 //! still validated, so that a typo is an error with either server. A flag for an unsupported
-//! feature (distributed tracing, say) is rejected if its value enables the feature: starting
+//! feature (the v2 API, say) is rejected if its value enables the feature: starting
 //! without the feature would be worse than not starting. Such a flag is accepted if its value
 //! enables nothing, or selects what Tenure does anyway.
 
@@ -160,11 +160,11 @@ const FLAGS: &[EtcdFlag] = &[
     // Profiling and metrics.
     flag("enable-pprof", Kind::Bool, Effect::None),
     flag("metrics", Kind::Text, Effect::Ours),
-    flag("enable-distributed-tracing", Kind::Bool, OFF),
-    flag("distributed-tracing-address", Kind::Text, Effect::None),
-    flag("distributed-tracing-service-name", Kind::Text, Effect::None),
-    flag("distributed-tracing-instance-id", Kind::Text, Effect::None),
-    flag("distributed-tracing-sampling-rate", Kind::Signed, Effect::None),
+    flag("enable-distributed-tracing", Kind::Bool, Effect::Ours),
+    flag("distributed-tracing-address", Kind::Text, Effect::Ours),
+    flag("distributed-tracing-service-name", Kind::Text, Effect::Ours),
+    flag("distributed-tracing-instance-id", Kind::Text, Effect::Ours),
+    flag("distributed-tracing-sampling-rate", Kind::Signed, Effect::Ours),
     // Users.
     flag("auth-token", Kind::Text, Effect::Ours),
     flag("bcrypt-cost", UINT, Effect::Ours),

@@ -15,6 +15,7 @@ use super::discovery::DiscoveryArguments;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
 use super::logging::audit::AuditArguments;
 use super::tls::TlsArguments;
+use super::traces::TraceArguments;
 use super::values::{
     ClusterState, CompactionMode, LogFormat, LogLevel, Retention, Urls, auto_compaction,
     go_duration, hosts, memory_budget, notify_interval, origins, retention, root_password,
@@ -250,6 +251,8 @@ pub(crate) struct ServeArguments {
     pub(super) backup: BackupArguments,
     #[command(flatten)]
     pub(super) audit: AuditArguments,
+    #[command(flatten)]
+    pub(super) traces: TraceArguments,
     /// The parser's warnings, to be logged when the log is set up.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
@@ -276,13 +279,20 @@ impl ServeArguments {
         &self.auth_token.unknown
     }
 
-    /// Converts the flags to a member's configuration. Fails if a required flag is missing, or if
-    /// the discovery or backup flags are invalid.
-    pub(crate) fn config(&self) -> Result<Config, ConfigError> {
+    /// Checks the flags that `Config` cannot check, because it has only their effect.
+    fn check_combinations(&self) -> Result<(), ConfigError> {
         // Otherwise the member would advertise the default URL, on which it may not listen.
         if self.listen_client_urls.is_some() && self.advertise_client_urls.is_none() {
             return Err(ConfigError::NothingAdvertised);
         }
+        self.traces.collector().map_err(ConfigError::Tracing)?;
+        Ok(())
+    }
+
+    /// Converts the flags to a member's configuration. Fails if a required flag is missing, or if
+    /// the discovery or backup flags are invalid.
+    pub(crate) fn config(&self) -> Result<Config, ConfigError> {
+        self.check_combinations()?;
         let has_members = self.initial_cluster.as_ref().is_some_and(|members| !members.is_empty());
         let is_discovered = self.discovery.is_used(has_members)?;
         let initial_cluster = if is_discovered { None } else { self.initial_cluster.clone() };

@@ -18,6 +18,7 @@ mod logging;
 pub(crate) mod notify;
 mod shutdown;
 mod tls;
+mod traces;
 pub(crate) mod values;
 mod yaml;
 mod zookeeper;
@@ -107,6 +108,9 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
     config.check_access()?;
     let audit = arguments.audit.start(&config.name)?;
     config.records.audit = audit.as_ref().map(|thread| thread.log.clone());
+    #[cfg(feature = "otlp")]
+    let _exporter =
+        traces::start(&arguments.traces, &mut config).context("cannot export traces")?;
     let runtime = runtime(arguments.worker_threads).context("cannot start the runtime")?;
     let result = LocalSet::new().block_on(&runtime, Box::pin(serve(arguments, config, log)));
     // The only blocking tasks left are reads that no client waits for.

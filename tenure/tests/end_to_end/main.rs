@@ -77,6 +77,8 @@ mod streams;
 mod take_over;
 mod tls;
 mod tokens;
+#[cfg(feature = "otlp")]
+mod traces;
 mod tutorials;
 mod unknown_peers;
 mod upgrades;
