@@ -77,7 +77,7 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
         plan.connect_string().split(',').filter_map(|address| address.parse().ok()).collect();
     tokio::spawn(console.serve(crate::zk::for_console(zookeeper)));
 
-    let mut watcher = StatusPoller::new(&plan)?;
+    let mut watcher = StatusPoller::new(&plan);
     let mut tick = interval(FIRST_TICK);
     loop {
         tokio::select! {

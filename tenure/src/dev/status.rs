@@ -5,12 +5,11 @@ use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
-use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
-use tenure_api::pb::etcdserverpb::{StatusRequest, StatusResponse};
-use tenure_connection::Dialer;
+use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tonic::transport::{Channel, Endpoint};
+use tokio::time::timeout;
 
 use super::plan::Plan;
 
@@ -22,7 +21,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Polls the members' status.
 pub(crate) struct StatusPoller {
-    members: Vec<(&'static str, MaintenanceClient<Channel>)>,
+    /// The name and the client port of each member.
+    members: Vec<(&'static str, u16)>,
     last: Option<(Instant, i64)>,
     has_leader: bool,
 }
@@ -39,19 +39,9 @@ pub(crate) struct ClusterStatus {
 }
 
 impl StatusPoller {
-    pub(crate) fn new(plan: &Plan) -> anyhow::Result<StatusPoller> {
-        let client = |url: String| -> anyhow::Result<_> {
-            let endpoint = Endpoint::from_shared(url).context("the member's own URL")?;
-            let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
-            Ok(MaintenanceClient::new(Dialer::new(endpoint).dial_lazily()))
-        };
-        let members =
-            plan.members.iter().map(|member| Ok((member.name, client(member.client_url())?)));
-        Ok(StatusPoller {
-            members: members.collect::<anyhow::Result<_>>()?,
-            last: None,
-            has_leader: false,
-        })
+    pub(crate) fn new(plan: &Plan) -> StatusPoller {
+        let members = plan.members.iter().map(|member| (member.name, member.client_port));
+        StatusPoller { members: members.collect(), last: None, has_leader: false }
     }
 
     /// Whether there was a leader at the last poll.
@@ -62,14 +52,13 @@ impl StatusPoller {
     /// Polls all members concurrently, and returns the combined status.
     pub(crate) async fn poll(&mut self) -> ClusterStatus {
         let mut asking = JoinSet::new();
-        for (position, (_, client)) in self.members.iter().enumerate() {
-            let mut client = client.clone();
-            asking.spawn(async move { (position, client.status(StatusRequest {}).await.ok()) });
+        for (position, &(_, port)) in self.members.iter().enumerate() {
+            asking.spawn(async move { (position, timeout(RESPONSE_TIMEOUT, ask(port)).await) });
         }
-        let mut responses: Vec<Option<StatusResponse>> = vec![None; self.members.len()];
+        let mut responses: Vec<Option<MemberStatus>> = vec![None; self.members.len()];
         while let Some(response) = asking.join_next().await {
             let (position, response) = response.expect("asking does not panic");
-            responses[position] = response.map(tonic::Response::into_inner);
+            responses[position] = response.ok().flatten();
         }
         let names: Vec<_> = self.members.iter().map(|(name, _)| *name).collect();
         let mut seen = summarize(&names, &responses);
@@ -92,24 +81,53 @@ impl StatusPoller {
     }
 }
 
+/// The status that one member reports.
+#[derive(Clone)]
+struct MemberStatus {
+    member_id: u64,
+    /// The id of the leader; 0 if there is none.
+    leader: u64,
+    raft_term: u64,
+    raft_index: u64,
+    revision: i64,
+}
+
+/// Reads a member's `/debug/vars`. Unlike the Status call, that needs no user once authentication
+/// is enabled, and does not appear as a client's request in `tenure top`.
+async fn ask(port: u16) -> Option<MemberStatus> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.ok()?;
+    stream.write_all(b"GET /debug/vars HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").await.ok()?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.ok()?;
+    let variables: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+    let raft = &variables["raft.status"];
+    let id = |field: &str| u64::from_str_radix(raft[field].as_str()?, 16).ok();
+    Some(MemberStatus {
+        member_id: id("id")?,
+        leader: id("lead")?,
+        raft_term: raft["term"].as_u64()?,
+        raft_index: raft["commit"].as_u64()?,
+        revision: variables["revision"].as_i64()?,
+    })
+}
+
 /// Combines the responses; the leader is taken from the member with the highest term.
-fn summarize(names: &[&'static str], responses: &[Option<StatusResponse>]) -> ClusterStatus {
+fn summarize(names: &[&'static str], responses: &[Option<MemberStatus>]) -> ClusterStatus {
     let responded = || {
         names.iter().zip(responses).filter_map(|(name, response)| Some((*name, response.as_ref()?)))
     };
-    let header = |response: &StatusResponse| response.header.unwrap_or_default();
     let raft_term = responded().map(|(_, response)| response.raft_term).max().unwrap_or(0);
     let leader_id = responded()
         .filter(|(_, response)| response.raft_term == raft_term && response.leader != 0)
         .map(|(_, response)| response.leader)
         .next();
-    let leader = responded().find(|(_, response)| Some(header(response).member_id) == leader_id);
+    let leader = responded().find(|(_, response)| Some(response.member_id) == leader_id);
     let silent = names.iter().zip(responses).filter(|(_, response)| response.is_none());
     ClusterStatus {
         leader: leader.map(|(name, _)| name),
         raft_term,
         commit_index: responded().map(|(_, response)| response.raft_index).max().unwrap_or(0),
-        revision: responded().map(|(_, response)| header(response).revision).max().unwrap_or(0),
+        revision: responded().map(|(_, response)| response.revision).max().unwrap_or(0),
         writes_per_second: 0.0,
         silent: silent.map(|(name, _)| *name).collect(),
     }
@@ -178,20 +196,16 @@ fn write(text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use tenure_api::pb::etcdserverpb::ResponseHeader;
-
     use super::*;
 
     const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
-    fn respond(member_id: u64, leader: u64, raft_term: u64, revision: i64) -> StatusResponse {
-        let header =
-            Some(ResponseHeader { member_id, revision, raft_term, ..ResponseHeader::default() });
+    fn respond(member_id: u64, leader: u64, raft_term: u64, revision: i64) -> MemberStatus {
         let raft_index = revision as u64 + 3;
-        StatusResponse { header, leader, raft_term, raft_index, ..StatusResponse::default() }
+        MemberStatus { member_id, leader, raft_term, raft_index, revision }
     }
 
-    fn seen_in(responses: &[Option<StatusResponse>]) -> ClusterStatus {
+    fn seen_in(responses: &[Option<MemberStatus>]) -> ClusterStatus {
         summarize(&NAMES, responses)
     }
 

@@ -40,14 +40,16 @@ pub(crate) fn router(handle: Handle, on_log_level: OnLogLevel) -> Router {
         .with_state(handle)
 }
 
-/// Serves `/debug/vars`: etcd's variables, except those of the Go runtime.
+/// Serves `/debug/vars`: etcd's variables, except those of the Go runtime, and the revision.
 async fn variables(State(handle): State<Handle>) -> Response {
     let words =
         without_secrets(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    let status = handle.status().await.ok();
     let body = json!({
         "cmdline": words,
         "file_descriptor_limit": getrlimit(Resource::Nofile).current,
-        "raft.status": handle.status().await.ok().map(|status| raft_status(&status.replica)),
+        "raft.status": status.as_ref().map(|status| raft_status(&status.replica)),
+        "revision": status.map(|status| status.revision),
     });
     ([(header::CONTENT_TYPE, "application/json; charset=utf-8")], format!("{body}\n"))
         .into_response()
