@@ -71,6 +71,8 @@ pub struct Quotas {
     prefixes: OrdMap<Bytes, PrefixQuota>,
     rates: OrdMap<String, QuotaLimits>,
     limits_hash: u64,
+    /// The total length of the encoded commands that set these limits.
+    command_bytes: u64,
 }
 
 impl Quotas {
@@ -149,8 +151,10 @@ impl Quotas {
 
     fn put(&mut self, Item { command, usage: [keys, bytes] }: Item) {
         const NONE: QuotaLimits = QuotaLimits { count: None, bytes: None };
-        let stored_hash = |all: &Quotas| all.stored(&command).map_or(0, |it| hash_of(&it.command));
-        self.limits_hash ^= stored_hash(self);
+        if let Some(old) = self.stored(&command) {
+            self.limits_hash ^= hash_of(&old.command);
+            self.command_bytes -= old.command.to_bytes().len() as u64;
+        }
         match command.clone() {
             QuotaCommand::SetQuota(prefix, NONE) => _ = self.prefixes.remove(&prefix),
             QuotaCommand::SetRate(user, NONE) => _ = self.rates.remove(&user),
@@ -159,7 +163,10 @@ impl Quotas {
             }
             QuotaCommand::SetRate(user, limits) => _ = self.rates.insert(user, limits),
         }
-        self.limits_hash ^= stored_hash(self);
+        if self.stored(&command).is_some() {
+            self.limits_hash ^= hash_of(&command);
+            self.command_bytes += command.to_bytes().len() as u64;
+        }
     }
 
     /// Returns the quota towards which `key` counts.
@@ -268,8 +275,9 @@ impl Table for Quotas {
     }
 
     fn checkpoint_bytes(&self) -> u64 {
-        const MAX_ITEM_BYTES: u64 = 300;
-        MAX_ITEM_BYTES * (self.prefixes.len() + self.rates.len()) as u64
+        /// The typical length of an item's framing and usage.
+        const OVERHEAD_BYTES: u64 = 8;
+        self.command_bytes + OVERHEAD_BYTES * (self.prefixes.len() + self.rates.len()) as u64
     }
 
     fn items(&self, _since: Cursor) -> Box<dyn Items> {
