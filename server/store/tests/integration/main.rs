@@ -7,6 +7,7 @@ mod checkpoints;
 mod common;
 mod costs;
 mod parts;
+mod prefix_quotas;
 mod properties;
 mod rules;
 mod transcripts;

@@ -14,7 +14,7 @@ use crate::common::model::Model;
 use crate::common::{checkpoint, restore};
 
 /// Applies a command to the store and to the model, and compares the responses.
-fn apply_to_both(store: &mut Store, model: &mut Model, command: &Command) {
+pub(crate) fn apply_to_both(store: &mut Store, model: &mut Model, command: &Command) {
     model.now_s += 1;
     store.set_time(model.now_s as u64 * 1_000_000);
     let applied = store.apply(store.applied_index() + 1, command);
@@ -38,7 +38,7 @@ fn apply_to_both(store: &mut Store, model: &mut Model, command: &Command) {
 }
 
 /// Compares everything that can be read: all keys at every available revision, and all changes.
-fn compare_all(store: &Store, model: &Model) {
+pub(crate) fn compare_all(store: &Store, model: &Model) {
     assert_eq!(store.compact_revision(), model.compact_revision);
     let snapshot = store.snapshot();
     for revision in -1..=model.revision + 1 {

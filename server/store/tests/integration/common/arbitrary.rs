@@ -8,9 +8,9 @@ use proptest::option;
 use proptest::prelude::*;
 use tenure_store::{
     Alarm, AlarmKind, ApiVersion, Caller, CallerCommand, ClusterCommand, Command, Compare,
-    DeleteRangeRequest, KeyCommand, LeaseCommand, Operand, Permission, Proof, PutRequest, ROOT,
-    RangeRequest, Relation, RequestOp, SessionCommand, SortOrder, SortTarget, TxnRequest,
-    UserCommand,
+    DeleteRangeRequest, KeyCommand, LeaseCommand, Operand, Permission, Proof, PutRequest,
+    QuotaCommand, QuotaLimits, ROOT, RangeRequest, Relation, RequestOp, SessionCommand, SortOrder,
+    SortTarget, TxnRequest, UserCommand,
 };
 
 fn key() -> impl Strategy<Value = Bytes> {
@@ -165,6 +165,25 @@ fn user_command() -> impl Strategy<Value = UserCommand> {
     .boxed()
 }
 
+/// Generates limits that a few keys reach, or their removal. Some of the prefixes overlap.
+pub(crate) fn quota_command() -> impl Strategy<Value = Command> {
+    let bytes = prop_oneof![4 => 0..10_u64, 1 => 0..400_u64];
+    let limits = (option::of(0..3_u64), option::of(bytes))
+        .prop_map(|(count, bytes)| QuotaLimits { count, bytes });
+    // Only this prefix has several keys.
+    let prefix = prop_oneof![Just(Bytes::from_static(b"a")), key()];
+    (prefix, limits, prop::bool::weighted(0.1))
+        .prop_map(|(prefix, limits, is_rate)| {
+            if is_rate {
+                QuotaCommand::SetRate(ROOT.to_owned(), limits)
+            } else {
+                QuotaCommand::SetQuota(prefix, limits)
+            }
+        })
+        .prop_map(Command::Quotas)
+        .boxed()
+}
+
 fn caller() -> impl Strategy<Value = Caller> {
     let user = |name: &str, proof| Caller::User { name: name.to_owned(), proof };
     prop_oneof![
@@ -176,8 +195,8 @@ fn caller() -> impl Strategy<Value = Caller> {
     ]
 }
 
-/// Generates any command that is not about users or znodes, including commands that validation
-/// rejects: the result of applying must not depend on prior validation.
+/// Generates any command that is not about users, quotas or znodes, including commands that
+/// validation rejects: the result of applying must not depend on prior validation.
 pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
     let plain = || {
         prop_oneof![
@@ -208,7 +227,11 @@ pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
 
 /// Generates any command that is not about znodes, sometimes with a caller.
 pub(crate) fn command() -> impl Strategy<Value = Command> {
-    let anybodys = prop_oneof![6 => usual_command(), 1 => user_command().prop_map(Command::Users)];
+    let anybodys = prop_oneof![
+        18 => usual_command(),
+        3 => user_command().prop_map(Command::Users),
+        1 => quota_command(),
+    ];
     (option::weighted(0.3, caller()), anybodys)
         .prop_map(|(caller, command)| match caller {
             None => command,

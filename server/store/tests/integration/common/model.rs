@@ -2,14 +2,15 @@
 //!
 //! It has no blocks, chains or sums, and keeps everything: a compaction is just a number.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tenure_store::{
     Command, Compare, DeleteRangeRequest, DeleteRangeResponse, KeyCommand, KeyResponse, KeyValue,
-    LeaseCommand, LeaseResponse, Operand, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    Rejection, Relation, RequestOp, Response, ResponseOp, SESSION_WINDOW, SessionCommand,
-    SortOrder, SortTarget, TxnRequest, TxnResponse,
+    LeaseCommand, LeaseResponse, Operand, PrefixQuota, PutRequest, PutResponse, QuotaCommand,
+    QuotaLimits, QuotaRejection, RangeRequest, RangeResponse, Rejection, Relation, RequestOp,
+    Response, ResponseOp, SESSION_WINDOW, SessionCommand, SortOrder, SortTarget, TxnRequest,
+    TxnResponse,
 };
 
 #[derive(Clone)]
@@ -29,6 +30,9 @@ pub(crate) struct Model {
     pub(crate) response_revision: i64,
     /// The time at which the next command is applied, in seconds.
     pub(crate) now_s: i64,
+    /// The limits of each prefix. Their usage is always counted from scratch.
+    quotas: BTreeMap<Bytes, QuotaLimits>,
+    pub(crate) rates: BTreeMap<String, QuotaLimits>,
 }
 
 impl Model {
@@ -41,6 +45,8 @@ impl Model {
             responses: Vec::new(),
             response_revision: 1,
             now_s: 0,
+            quotas: BTreeMap::new(),
+            rates: BTreeMap::new(),
         }
     }
 
@@ -104,18 +110,69 @@ impl Model {
             }
             Command::Cluster(_) => Response::Cluster,
             Command::Leases(command) => next.apply_to_leases(command).map(Response::Leases)?,
-            Command::Sessions(_)
-            | Command::Users(_)
-            | Command::AsUser(_)
-            | Command::Quotas(_)
-            | Command::Znodes(_) => {
+            Command::Quotas(command) => {
+                return self
+                    .set_limits(command)
+                    .map(|()| Response::Cluster)
+                    .map_err(Rejection::Quota);
+            }
+            Command::Sessions(_) | Command::Users(_) | Command::AsUser(_) | Command::Znodes(_) => {
                 unreachable!("handled elsewhere")
             }
         };
+        self.check_growth(&next).map_err(Rejection::Quota)?;
         next.revision = next.latest();
         next.response_revision = next.revision;
         *self = next;
         Ok(response)
+    }
+
+    fn set_limits(&mut self, command: &QuotaCommand) -> Result<(), QuotaRejection> {
+        const NONE: QuotaLimits = QuotaLimits { count: None, bytes: None };
+        let not_found = QuotaRejection::NotFound;
+        match command.clone() {
+            QuotaCommand::SetQuota(prefix, NONE) => {
+                _ = self.quotas.remove(&prefix).ok_or(not_found)?
+            }
+            QuotaCommand::SetRate(user, NONE) => _ = self.rates.remove(&user).ok_or(not_found)?,
+            QuotaCommand::SetQuota(prefix, limits) => {
+                let mut others = self.quotas.keys().filter(|it| **it != prefix);
+                if others.any(|it| it.starts_with(&prefix) || prefix.starts_with(it)) {
+                    return Err(QuotaRejection::Overlap);
+                }
+                self.quotas.insert(prefix, limits);
+            }
+            QuotaCommand::SetRate(user, limits) => _ = self.rates.insert(user, limits),
+        }
+        Ok(())
+    }
+
+    /// The current keys with `prefix`, and the lengths of their values.
+    pub(crate) fn live_sizes(&self, prefix: &[u8]) -> Vec<(Bytes, usize)> {
+        let keys = self.keys().into_iter().filter(|key| key.starts_with(prefix));
+        keys.filter_map(|key| self.at(&key, i64::MAX)).map(|it| (it.key, it.value.len())).collect()
+    }
+
+    /// The limits and the usage of each prefix that has a quota.
+    pub(crate) fn usage(&self) -> Vec<(&Bytes, PrefixQuota)> {
+        let count = |prefix, limits| {
+            let sizes = self.live_sizes(prefix);
+            let bytes = sizes.iter().map(|(key, len)| (key.len() + len) as u64).sum();
+            PrefixQuota { limits, keys: sizes.len() as u64, bytes }
+        };
+        self.quotas.iter().map(|(prefix, limits)| (prefix, count(&prefix[..], *limits))).collect()
+    }
+
+    fn check_growth(&self, next: &Self) -> Result<(), QuotaRejection> {
+        for ((_, old), (_, new)) in self.usage().into_iter().zip(next.usage()) {
+            if new.keys > old.keys.max(old.limits.count.unwrap_or(u64::MAX)) {
+                return Err(QuotaRejection::KeysExceeded);
+            }
+            if new.bytes > old.bytes.max(old.limits.bytes.unwrap_or(u64::MAX)) {
+                return Err(QuotaRejection::BytesExceeded);
+            }
+        }
+        Ok(())
     }
 
     fn apply_once(&mut self, once: &SessionCommand) -> Result<Response, Rejection> {
@@ -140,6 +197,9 @@ impl Model {
         }
         let _ = self.apply_to_leases(&LeaseCommand::Renew { ids: vec![*session] });
         let response = self.apply(command);
+        if let Err(Rejection::Quota(_)) = response {
+            return response;
+        }
         self.responses
             .retain(|kept| kept.0 != *session || kept.1.saturating_add(SESSION_WINDOW) > *serial);
         if self.leases.iter().any(|lease| lease.0 == *session) {
