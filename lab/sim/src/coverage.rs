@@ -11,6 +11,8 @@ use tenure_replica::{
 };
 use tenure_sim_cluster::CheckpointTask;
 use tenure_store::watch::WatchBody;
+use tenure_store::znodes::TreeCommand;
+use tenure_store::{Command, QuotaRejection, Rejection};
 
 use crate::observation::Reply;
 use crate::observation::Traffic;
@@ -135,6 +137,12 @@ pub enum Mark {
     PermissionUsed,
     /// A put was refused because disks were full or the quota was exceeded.
     PutRefused,
+    /// A write was rejected by the limit on the number of a prefix's keys.
+    PrefixKeysExceeded,
+    /// A write was rejected by the limit on a prefix's bytes.
+    PrefixBytesExceeded,
+    /// An operator's command to end a ZooKeeper session was committed.
+    SessionEndedByOperator,
     /// A checkpoint made one of the files in which the store keeps keys' values obsolete.
     ValueFileDropped,
     /// A member sent keys' values to a peer, to repair the peer's damaged copies on disk.
@@ -143,7 +151,7 @@ pub enum Mark {
     SnapshotRequested,
 }
 
-const MARKS: [Mark; 60] = [
+const MARKS: [Mark; 63] = [
     Mark::Elected,
     Mark::LostQuorum,
     Mark::DiskStalled,
@@ -201,6 +209,9 @@ const MARKS: [Mark; 60] = [
     Mark::PermissionDenied,
     Mark::PermissionUsed,
     Mark::PutRefused,
+    Mark::PrefixKeysExceeded,
+    Mark::PrefixBytesExceeded,
+    Mark::SessionEndedByOperator,
     Mark::ValueFileDropped,
     Mark::RepairServed,
     Mark::SnapshotRequested,
@@ -370,6 +381,16 @@ fn mark_of_activity(activity: &Activity<'_>) -> Option<Mark> {
         }
         Activity::Responded { response: Response::Failed(Failure::NoSpace), .. } => {
             Mark::PutRefused
+        }
+        Activity::Responded { response: Response::Written { result, .. }, .. } => match result {
+            Err(Rejection::Quota(QuotaRejection::KeysExceeded)) => Mark::PrefixKeysExceeded,
+            Err(Rejection::Quota(QuotaRejection::BytesExceeded)) => Mark::PrefixBytesExceeded,
+            _ => return None,
+        },
+        Activity::Committed { content: Content::Command(command), .. }
+            if matches!(**command, Command::Znodes(TreeCommand::EndSession(_))) =>
+        {
+            Mark::SessionEndedByOperator
         }
         Activity::Completed { response: ClientResponse::Refused, .. } => Mark::PermissionDenied,
         Activity::Committed { caller: Some(_), content: Content::Operation(..), .. } => {

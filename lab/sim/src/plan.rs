@@ -36,6 +36,8 @@ pub struct Plan {
     /// The number of auth users besides `root`. Simulated operators change their permissions during
     /// the run. If it is 0, authentication is never enabled.
     pub users: usize,
+    /// Whether an operator changes the quotas of prefixes, and ends ZooKeeper sessions.
+    pub has_tenant_admin: bool,
     /// The maximum number of keys that a command may touch and still be applied in the event loop.
     /// A worker applies larger commands.
     pub max_inline_keys: usize,
@@ -88,6 +90,9 @@ impl Plan {
         let mut kinds: Vec<String> = kinds.into_iter().flatten().collect();
         if faults.bad_sectors_ppm > 0 {
             kinds.push("damaged value files".to_owned());
+        }
+        if self.has_tenant_admin {
+            kinds.push("changes of quotas".to_owned());
         }
         if faults.targeted_ppm > 0 {
             kinds.push(format!("{} ppm of targeted faults", faults.targeted_ppm));

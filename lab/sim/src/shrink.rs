@@ -97,6 +97,7 @@ const SETTINGS: &[(&str, Set)] = &[
     ("zookeeper-clients", |plan, clients| plan.zookeeper_clients = clients.min(1_000) as usize),
     ("lessees", |plan, lease_clients| plan.lease_clients = lease_clients.min(1_000) as usize),
     ("users", |plan, users| plan.users = users.min(1_000) as usize),
+    ("tenant-admin", |plan, yes| plan.has_tenant_admin = yes > 0),
     ("quota-bytes", |plan, bytes| plan.cluster.replica.quota_bytes = (bytes > 0).then_some(bytes)),
     ("faults-ms", |plan, ms| plan.faults_us = ms * 1_000),
 ];
@@ -211,7 +212,7 @@ fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 18] {
 
 /// The name and current value of each setting that shrinking tries to set to zero, apart from the
 /// intervals between faults.
-fn amounts(plan: &Plan) -> [(&'static str, u64); 19] {
+fn amounts(plan: &Plan) -> [(&'static str, u64); 20] {
     [
         ("targeted-ppm", u64::from(plan.cluster.faults.targeted_ppm)),
         ("mid-job-ppm", u64::from(plan.cluster.faults.mid_job_ppm)),
@@ -231,6 +232,7 @@ fn amounts(plan: &Plan) -> [(&'static str, u64); 19] {
         ("zookeeper-clients", plan.zookeeper_clients as u64),
         ("lessees", plan.lease_clients as u64),
         ("users", plan.users as u64),
+        ("tenant-admin", plan.has_tenant_admin.into()),
         ("quota-bytes", plan.cluster.replica.quota_bytes.unwrap_or(0)),
     ]
 }

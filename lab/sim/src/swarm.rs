@@ -83,6 +83,7 @@ impl Plan {
             lease_clients: 0,
             zookeeper_clients: 0,
             users: users(seed),
+            has_tenant_admin: has_tenant_admin(seed),
             max_inline_keys,
             // See `values_on_disk`.
             has_value_files: false,
@@ -160,6 +161,7 @@ impl Plan {
         // These features stay off, so that the speed can be compared with builds that lack them.
         (plan.watchers, plan.lease_clients, plan.sessions, plan.users) = (0, 0, 0, 0);
         plan.zookeeper_clients = 0;
+        plan.has_tenant_admin = false;
         plan.has_value_files = false;
         plan.cluster.max_batching_us = 0;
         plan.cluster.mean_apply_us = 1_000;
@@ -406,6 +408,11 @@ fn early_commit(seed: u64) -> EarlyCommit {
 fn users(seed: u64) -> usize {
     let mut random = Random::new(seed.rotate_left(48)).split();
     random.pick(&[0, 0, 0, 1, 3])
+}
+
+/// Draws whether an operator limits the clients, from a separate random stream.
+fn has_tenant_admin(seed: u64) -> bool {
+    Random::new(seed ^ 0x76f3).split().chance(CERTAIN_PPM / 4)
 }
 
 /// Draws the quota on the state's size in bytes, if any, from a separate random stream. Every quota

@@ -78,6 +78,7 @@ checkers! {
     invariants: raft::invariants::Invariants,
     resources: cluster::resources::Resources,
     quota: kv::quota::Quota,
+    prefix_usage: kv::prefix_usage::PrefixUsage,
     unknown_peers: cluster::unknown_peers::UnknownPeers,
     recovery: cluster::recovery::Recovery,
     calm: cluster::calm::Calm,

@@ -9,9 +9,9 @@ use tenure_store::{Command, KeyCommand, Operand, PutRequest, RangeRequest, Reque
 /// The name of the etcd lock for which the lease clients contend.
 const NAME: &[u8] = b"lock";
 /// The prefix of the keys that clients write to queue for the lock.
-const CLAIMS: &str = "lock/";
+pub(crate) const CLAIMS: &str = "lock/";
 /// The key that clients may write only while they hold the etcd lock.
-const PROTECTED: &str = "protected";
+pub(crate) const PROTECTED: &str = "protected";
 
 /// A client's step in etcd's lock recipe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

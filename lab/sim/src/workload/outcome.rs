@@ -2,8 +2,8 @@
 //! examine them.
 
 use tenure_store::{
-    Event, EventKind, KeyResponse, KeyValue, RangeResponse, Rejection, Response, ResponseOp,
-    TxnResponse,
+    Event, EventKind, KeyResponse, KeyValue, QuotaRejection, RangeResponse, Rejection, Response,
+    ResponseOp, TxnResponse,
 };
 
 use super::action::Action;
@@ -58,6 +58,11 @@ pub(crate) enum Outcome {
     NothingToKeep {
         revision: i64,
     },
+    /// The result of a write that the quota of a prefix rejects: nothing was written.
+    OverQuota {
+        revision: i64,
+        why: QuotaRejection,
+    },
     /// The result of deleting a range of keys: the number of deleted keys, and the sum of their mod
     /// revisions.
     DeletedSome {
@@ -97,6 +102,7 @@ impl Outcome {
             | Outcome::SwappedSome { revision, .. }
             | Outcome::Touched { revision, .. }
             | Outcome::NothingToKeep { revision }
+            | Outcome::OverQuota { revision, .. }
             | Outcome::Deleted { revision, .. }
             | Outcome::DeletedSome { revision, .. } => revision,
         }
@@ -119,6 +125,7 @@ impl Outcome {
             | Outcome::SwappedTwo { .. }
             | Outcome::Deleted { .. }
             | Outcome::NothingToKeep { .. }
+            | Outcome::OverQuota { .. }
             | Outcome::DeletedSome { .. } => None,
         }
     }
@@ -152,6 +159,7 @@ pub(crate) fn outcome_of(
         (Action::Touch { .. }, Err(Rejection::KeyNotFound)) => {
             return Some(Outcome::NothingToKeep { revision });
         }
+        (_, &Err(Rejection::Quota(why))) => return Some(Outcome::OverQuota { revision, why }),
         (_, Err(_)) => return None,
     };
     match (action, response) {

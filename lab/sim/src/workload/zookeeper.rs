@@ -95,6 +95,8 @@ pub(crate) struct ZooKeeperClient {
     random: Random,
     /// The random stream for requests about quotas; `None` if the client sends none.
     pub(crate) quota_random: Option<Random>,
+    /// Whether the client sometimes sets empty data, which needs no space.
+    pub(crate) empties_znodes: bool,
 }
 
 impl ZooKeeperClient {
@@ -110,6 +112,7 @@ impl ZooKeeperClient {
             watches,
             random,
             quota_random: None,
+            empties_znodes: false,
         }
     }
 
@@ -215,6 +218,11 @@ impl ZooKeeperClient {
                 is_sequential: true,
             },
             5..8 => Op::Delete { path, version },
+            8 if self.empties_znodes => Op::SetData {
+                path,
+                data: self.random.pick(&[None, Some("")]).map(Bytes::from),
+                version,
+            },
             8..11 => Op::SetData { path, data, version },
             _ => Op::Check { path, version },
         }

@@ -24,6 +24,8 @@ pub(crate) enum Event {
     Packet { connection: u64, packet: Box<Packet> },
     /// An operator changes the users or their permissions.
     AuthAdmin,
+    /// An operator changes a quota, or ends a ZooKeeper session.
+    TenantAdmin,
     /// A scripted fault or request, injected from outside the run.
     Intervention(Box<Intervention>),
 }

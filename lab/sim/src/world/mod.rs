@@ -24,7 +24,9 @@ use self::front_end::{FrontEnd, Process, Waiter};
 use crate::observation::{Activity, Observation};
 use crate::observers::Observers;
 use crate::plan::Plan;
-use crate::workload::{AuthAdmins, ClientResponse, Clients, Content, LeaseClients, Watchers};
+use crate::workload::{
+    AuthAdmins, ClientResponse, Clients, Content, LeaseClients, TenantAdmin, Watchers,
+};
 
 /// The complete state of a simulation.
 pub(crate) type World = Cluster<KvWorkload>;
@@ -39,6 +41,7 @@ pub(crate) struct KvWorkload {
     lease_clients: LeaseClients,
     zookeeper: ZooKeeper,
     auth_admins: AuthAdmins,
+    tenant_admin: TenantAdmin,
     /// In runs with a quota, a real store that has applied all committed entries. It determines
     /// which entries the quota rejects, since the checkers' model does not track sizes.
     quota_store: Option<Store>,
@@ -55,6 +58,7 @@ impl KvWorkload {
             lease_clients: LeaseClients::new(plan.lease_clients, waiting.split()),
             zookeeper: ZooKeeper::new(&plan),
             auth_admins: AuthAdmins::new(plan.users, plan.clients.keys, waiting.split()),
+            tenant_admin: TenantAdmin::new(&plan, waiting.split()),
             quota_store: plan.cluster.replica.quota_bytes.map(|_| Store::new()),
             observers: Observers::new(&plan),
             plan,
@@ -72,6 +76,7 @@ pub(crate) fn begin(world: &mut World) {
     waiting::begin_leases(world);
     zookeeper::begin_zookeeper(world);
     users::await_auth_admin(world);
+    users::await_tenant_admin(world);
     world.begin_faults();
 }
 
@@ -128,6 +133,7 @@ impl Workload for KvWorkload {
                 zookeeper::on_packet(world, connection, *packet);
             }
             Event::AuthAdmin => users::on_auth_admin(world),
+            Event::TenantAdmin => users::on_tenant_admin(world),
             Event::Intervention(intervention) => interventions::carry_out(world, *intervention),
         }
     }
@@ -157,6 +163,7 @@ impl Workload for KvWorkload {
             | Event::LeaseClient { .. }
             | Event::ZooKeeperClient { .. }
             | Event::AuthAdmin
+            | Event::TenantAdmin
             | Event::Intervention(_) => None,
         }
     }

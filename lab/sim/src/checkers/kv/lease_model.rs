@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use tenure_store::{Caller, Command, LeaseCommand};
 
-use crate::workload::LockStep;
+use crate::workload::{CLAIMS, LockStep, PROTECTED};
 
 const SECOND_US: u64 = 1_000_000;
 
@@ -39,6 +40,8 @@ pub(crate) enum Misplaced {
 pub(crate) struct LeaseModel {
     leases: BTreeMap<i64, Lease>,
     claims: BTreeMap<i64, i64>,
+    /// The fencing token that is the value of the key that the lock protects.
+    protected: Option<i64>,
 }
 
 impl LeaseModel {
@@ -70,6 +73,7 @@ impl LeaseModel {
                 if holder != token {
                     return Err(Misplaced::NotHolder { token, holder });
                 }
+                self.protected = Some(token);
                 true
             }
             LockStep::Release { token } if claim == Some(token) => {
@@ -114,6 +118,12 @@ impl LeaseModel {
                 over.into_iter().map(|id| self.end(id)).sum()
             }
         }
+    }
+
+    /// The current keys of the lock, with the lengths of their values.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (Bytes, usize)> + Clone {
+        let claims = self.claims.keys().map(|lease| (format!("{CLAIMS}{lease:x}").into(), 0));
+        claims.chain(self.protected.iter().map(|token| (PROTECTED.into(), token.to_string().len())))
     }
 
     /// Whether the lease exists, and has an owner other than `caller`.

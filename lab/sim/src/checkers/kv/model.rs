@@ -6,12 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use tenure_store::{Caller, ClusterCommand, Command, KeyCommand, Rejection, SESSION_WINDOW};
+use tenure_store::{
+    Caller, ClusterCommand, Command, KeyCommand, QuotaCommand, Rejection, SESSION_WINDOW,
+};
 
 use super::lease_model::{LeaseModel, Misplaced};
+use super::quota_model::{QuotaModel, Usage, rejection};
 use super::user_model::UserModel;
 use crate::workload::{
-    self, Action, Content, Expected, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View,
+    self, Action, Content, Expected, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View, name_of,
 };
 
 /// One version of a key: its state from `revision` on, or `None` if it was deleted.
@@ -29,11 +32,14 @@ pub(crate) struct Model {
     revisions: Vec<i64>,
     /// The log index and the compact revision of each compaction that succeeded.
     compactions: Vec<(u64, i64)>,
-    /// For each client session, the serial numbers of its writes that were executed or rejected.
+    /// For each client session, the serial numbers of its writes that have a final result.
     /// They are used to detect duplicates.
     serials: BTreeMap<i64, BTreeSet<u64>>,
     leases: LeaseModel,
     users: UserModel,
+    quotas: QuotaModel,
+    /// The length of each value of the key-value clients, which only quotas need.
+    pub(crate) value_bytes: usize,
 }
 
 impl Default for Model {
@@ -46,6 +52,8 @@ impl Default for Model {
             serials: BTreeMap::new(),
             leases: LeaseModel::default(),
             users: UserModel::default(),
+            quotas: QuotaModel::default(),
+            value_bytes: 0,
         }
     }
 }
@@ -90,7 +98,7 @@ impl Model {
         match content {
             _ if !self.allows(caller, content) => self.skip(),
             Content::Operation(_, _, Some(serial)) if !self.is_due(*serial) => self.skip(),
-            Content::Operation(id, action, _) => drop(self.execute(*action, *id)),
+            Content::Operation(id, action, serial) => drop(self.attempt(*action, *id, *serial)),
             // Commands that should not be in the log are reported by the checker `operations`.
             Content::Command(command) => drop(self.execute_command(command, caller, time_us)),
             Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => self.skip(),
@@ -121,7 +129,11 @@ impl Model {
     ) -> Result<(), Misplaced> {
         match command {
             Command::Keys(KeyCommand::Compact { revision, .. }) => self.compact(*revision),
-            Command::Cluster(_) | Command::Quotas(_) | Command::Znodes(_) => self.skip(),
+            Command::Cluster(_) | Command::Znodes(_) => self.skip(),
+            Command::Quotas(QuotaCommand::SetQuota(prefix, limits)) => {
+                self.quotas.set(prefix, *limits);
+                self.skip();
+            }
             // A session's write that was refused for lack of space.
             Command::Sessions(once)
                 if *once.command == Command::Cluster(ClusterCommand::NoSpace) =>
@@ -133,7 +145,13 @@ impl Model {
                 self.skip();
             }
             _ => {
-                let outcome = self.leases.execute(command, caller, time_us, self.revision());
+                let usage = self.usage();
+                let before = self.leases.clone();
+                let mut outcome = self.leases.execute(command, caller, time_us, self.revision());
+                if rejection(&usage, &self.usage()).is_some() {
+                    self.leases = before;
+                    outcome = Ok(self.revision());
+                }
                 self.revisions.push(outcome.clone().unwrap_or(self.revision()));
                 outcome?;
             }
@@ -141,8 +159,38 @@ impl Model {
         Ok(())
     }
 
-    /// Executes a client's write as the next entry, and returns its expected outcome.
-    pub(crate) fn execute(&mut self, action: Action, id: OperationId) -> Outcome {
+    /// Counts the current usage of each prefix that has a quota.
+    pub(crate) fn usage(&self) -> Usage {
+        let keys = (0..MAX_KEYS).filter(|&key| self.latest(key).is_some());
+        let pairs = keys.map(|key| (name_of(key), self.value_bytes));
+        self.quotas.count(&pairs.chain(self.leases.pairs()))
+    }
+
+    /// Executes a client's write as the next entry, and returns its expected outcome. A write that
+    /// exceeds a quota is undone, and does not use up its serial number.
+    pub(crate) fn attempt(
+        &mut self,
+        action: Action,
+        id: OperationId,
+        serial: Option<(i64, u64)>,
+    ) -> Outcome {
+        let revision = self.revision();
+        let usage = self.usage();
+        let outcome = self.execute(action, id);
+        let Some(why) = rejection(&usage, &self.usage()) else { return outcome };
+        for changes in &mut self.keys {
+            changes.pop_if(|change| change.revision > revision);
+        }
+        self.revisions.pop();
+        self.skip();
+        if let Some((session, serial)) = serial {
+            self.serials.entry(session).or_default().remove(&serial);
+        }
+        Outcome::OverQuota { revision, why }
+    }
+
+    /// Executes a client's write as the next entry, regardless of quotas.
+    fn execute(&mut self, action: Action, id: OperationId) -> Outcome {
         let before = self.revision();
         let outcome = match action {
             Action::Put { key } => {

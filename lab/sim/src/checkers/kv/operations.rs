@@ -53,6 +53,8 @@ struct Operation {
     floor: u64,
     stage: Stage,
     executed: Option<(u64, Outcome)>,
+    /// The attempts of a repeatable write that a quota has rejected. A retry is judged again.
+    over_quota: Vec<(u64, Outcome)>,
     /// The log index at which the operation took effect, once a member has responded to it.
     responded_at: Option<u64>,
 }
@@ -83,7 +85,7 @@ impl Checker for Operations {
     const RULES: &'static [&'static str] = &[ACKNOWLEDGED, ONCE, LINEARIZABLE, FENCED];
 
     #[inline]
-    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
             Observation::Workload(Activity::Invoked {
                 operation, action, is_repeatable, ..
@@ -102,6 +104,7 @@ impl Checker for Operations {
                 Ok(())
             }
             Observation::Workload(Activity::Committed { entry, time, caller, content, .. }) => {
+                self.model.value_bytes = moment.plan.clients.value_bytes;
                 self.on_committed(entry.index.0, time.0, *caller, content)
             }
             Observation::Workload(Activity::Responded { operation, response, .. }) => {
@@ -158,6 +161,7 @@ impl Operations {
             floor,
             stage,
             executed: None,
+            over_quota: Vec::new(),
             responded_at: None,
         });
     }
@@ -193,7 +197,7 @@ impl Operations {
             Content::Operation(_, _, Some(serial)) if !self.model.is_due(*serial) => {
                 self.model.skip();
             }
-            Content::Operation(id, ..) => return self.execute(index, *id),
+            Content::Operation(id, _, serial) => return self.execute(index, *id, *serial),
             Content::Nothing | Content::Configuration(_) => self.model.skip(),
             Content::Command(command) => match self.model.execute_command(command, caller, time_us)
             {
@@ -211,7 +215,7 @@ impl Operations {
         Ok(())
     }
 
-    fn execute(&mut self, index: u64, id: OperationId) -> Verdict {
+    fn execute(&mut self, index: u64, id: OperationId, serial: Option<(i64, u64)>) -> Verdict {
         let operation = &mut self.each[id.0 as usize];
         require(ONCE, operation.executed.is_none(), || {
             let (before, _) = operation.executed.expect("the rule was broken");
@@ -223,7 +227,12 @@ impl Operations {
                 operation.action
             )
         })?;
-        operation.executed = Some((index, self.model.execute(operation.action, id)));
+        let outcome = self.model.attempt(operation.action, id, serial);
+        if operation.is_repeatable && matches!(outcome, Outcome::OverQuota { .. }) {
+            operation.over_quota.push((index, outcome));
+        } else {
+            operation.executed = Some((index, outcome));
+        }
         Ok(())
     }
 
@@ -244,10 +253,14 @@ impl Operations {
         if operation.is_repeatable && *result == Err(Rejection::SerialTooOld) {
             return Ok(());
         }
-        require(ACKNOWLEDGED, operation.executed.is_some(), || {
+        let is_told =
+            |it: &&(u64, Outcome)| Some(it.1) == outcome_of(operation.action, result, revision);
+        let rejected = operation.over_quota.iter().rfind(is_told);
+        let attempt = rejected.or(operation.executed.as_ref()).or(operation.over_quota.last());
+        require(ACKNOWLEDGED, attempt.is_some(), || {
             format!("{id} ({:?}) is acknowledged and not committed", operation.action)
         })?;
-        let (index, expected) = operation.executed.expect("just checked");
+        let (index, expected) = *attempt.expect("just checked");
         let told = match result {
             // The response was too large to be kept for a retry, but its revision must be right.
             Err(Rejection::ResponseNotKept { revision }) if operation.is_repeatable => {

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenure_store::znodes::TreeCommand;
 use tenure_store::{Caller, Command, LeaseCommand, Permission, Proof, ROOT, UserCommand};
 
 use crate::workload::{Action, Content, Need, OperationId};
@@ -40,9 +41,9 @@ impl UserModel {
             Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => true,
             Content::Operation(id, action, _) => self.allows_action(caller, *action, *id),
             Content::Command(command) => match &**command {
+                Command::Znodes(TreeCommand::EndSession(_)) => self.allows_command(caller, command),
                 // Members propose these commands themselves, so no caller is needed.
                 Command::Cluster(_)
-                | Command::Quotas(_)
                 | Command::Znodes(_)
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. }) => true,
                 command => self.allows_command(caller, command),

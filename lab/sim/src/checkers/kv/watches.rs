@@ -62,6 +62,7 @@ impl Checker for Watches {
             Observation::Workload(Activity::Committed { time, caller, content, .. })
                 if moment.plan.watchers > 0 =>
             {
+                self.model.value_bytes = moment.plan.clients.value_bytes;
                 self.model.take(*caller, content, time.0);
             }
             &Observation::Workload(Activity::WatchBegun {

@@ -13,6 +13,7 @@ use tenure_store::znodes::{Batch, Code, EventType, Op, Refusal, Session, TreeCom
 use super::model::{Model, Results, Znodes, grace_us, parent_of, read_znode, text};
 use super::watches::Watches;
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::kv::user_model::UserModel;
 use crate::observation::{Activity, Fault, Observation, Traffic};
 use crate::workload::{Content, Frame};
 
@@ -60,6 +61,8 @@ struct Connection {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Connections {
     model: Model,
+    /// The users, of whom only `root` may end a session.
+    users: UserModel,
     /// The model's zxid after each committed znode command, by log index.
     zxids: BTreeMap<u64, i64>,
     by_id: BTreeMap<u64, Connection>,
@@ -82,17 +85,20 @@ impl Checker for Connections {
             &Observation::Workload(Activity::ZooKeeper { client, connection, traffic, .. }) => {
                 return self.on_traffic(moment, client, connection, traffic);
             }
-            Observation::Workload(Activity::Committed { entry, time, content, .. }) => {
+            Observation::Workload(Activity::Committed { entry, time, caller, content }) => {
                 match content {
                     Content::Nothing | Content::Configuration(_) => {
                         self.model.on_no_op(entry.term.0, time.0);
                     }
-                    Content::Command(command) => {
+                    Content::Command(command) if self.users.allows(*caller, content) => {
+                        if let Command::Users(command) = &**command {
+                            self.users.execute(command);
+                        }
                         let Command::Znodes(command) = &**command else { return Ok(()) };
                         self.on_committed(moment, command, time.0)?;
                         self.zxids.insert(entry.index.0, self.model.zxid());
                     }
-                    Content::Operation(..) | Content::Unreadable(_) => {}
+                    Content::Command(_) | Content::Operation(..) | Content::Unreadable(_) => {}
                 }
             }
             Observation::Settled { member, .. } if !self.zxids.is_empty() => {
@@ -141,7 +147,11 @@ impl Connections {
                     self.check_not_early(session)
                 })
             }
-            TreeCommand::Configure { .. } | TreeCommand::EndSession(_) => Ok(()),
+            TreeCommand::EndSession(session) => {
+                self.model.end(*session);
+                Ok(())
+            }
+            TreeCommand::Configure { .. } => Ok(()),
         }
     }
 
@@ -150,7 +160,7 @@ impl Connections {
         let writes = batch.writes.iter().filter(|write| **write != Write::Barrier);
         for (write, zxid) in writes.zip(self.model.batch(batch, time_us)) {
             let next = connection.unexecuted.pop_front();
-            let lacks_space = write.ops().contains(&Op::Fail(Code::QuotaExceeded));
+            let lacks_space = next.as_ref().is_some_and(|next| without_space(next) == *write);
             require(ORDER, lacks_space || next.as_ref() == Some(write), || {
                 format!("{write:?} is executed, and {next:?} is next")
             })?;
@@ -294,6 +304,20 @@ impl Connection {
             format!("{} after the events {events:?}, not {due:?}", what())
         })
         .map(|()| at_us)
+    }
+}
+
+/// Returns the write that replaces `write` while the cluster has no space.
+fn without_space(write: &Write) -> Write {
+    let replace = |op: &Op| match op {
+        Op::Create { .. } => Op::Fail(Code::QuotaExceeded),
+        Op::SetData { data: Some(data), .. } if !data.is_empty() => Op::Fail(Code::QuotaExceeded),
+        op => op.clone(),
+    };
+    match write {
+        Write::One(op) => Write::One(replace(op)),
+        Write::Multi(ops) => Write::Multi(ops.iter().map(replace).collect()),
+        write => write.clone(),
     }
 }
 

@@ -188,8 +188,11 @@ impl Model {
         &self.transactions.last().expect("there is a first one").znodes
     }
 
-    fn end(&mut self, session: i64) {
-        self.sessions.remove(&session);
+    /// Ends a session, if it exists, and deletes its ephemeral znodes.
+    pub(super) fn end(&mut self, session: i64) {
+        if self.sessions.remove(&session).is_none() {
+            return;
+        }
         let owned = self.znodes().iter().filter(|(_, znode)| znode.stat.ephemeral_owner == session);
         let deletes: Vec<Op> =
             owned.map(|(path, _)| Op::Delete { path: path.clone().into(), version: -1 }).collect();

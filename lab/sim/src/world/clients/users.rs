@@ -1,4 +1,4 @@
-//! Authenticated requests, and the operators who change the users.
+//! Authenticated requests, and the operators who change the users and their limits.
 
 use tenure_kv::{KvReplica, Proposal, Replica};
 use tenure_raft::Time;
@@ -34,6 +34,32 @@ pub(crate) fn on_auth_admin(world: &mut World) {
     let (caller, change) = world.workload.auth_admins.draw(state.users());
     let caller = state.users().is_enabled().then_some(caller);
     process.replica.propose(now, &in_name_of(caller, Command::Users(change)));
+    world.wake(member);
+}
+
+/// Schedules the next command of the operator who limits the clients, if the run has one.
+pub(crate) fn await_tenant_admin(world: &mut World) {
+    if world.workload.plan.has_tenant_admin {
+        let in_us = world.workload.tenant_admin.next_in_us();
+        world.schedule(in_us, Event::TenantAdmin);
+    }
+}
+
+/// Proposes a quota or the end of a session at a random member, and schedules the next command.
+pub(crate) fn on_tenant_admin(world: &mut World) {
+    if world.workload.clients.closed {
+        return;
+    }
+    await_tenant_admin(world);
+    let member = world.workload.tenant_admin.choose(&world.workload.clients.reachable);
+    let it = &mut world.members[member];
+    let now = it.clock.time_at(world.now_us);
+    if it.is_paused() {
+        return;
+    }
+    let Some(process) = &mut it.process else { return };
+    let (caller, command) = world.workload.tenant_admin.draw(process.replica.store());
+    process.replica.propose(now, &in_name_of(caller, command));
     world.wake(member);
 }
 

@@ -50,6 +50,7 @@ impl ZooKeeper {
                 random.split(),
             );
             client.quota_random = plan.has_znode_quotas().then(|| for_quotas.split());
+            client.empties_znodes = plan.has_tenant_admin;
             (number, client)
         };
         ZooKeeper {
