@@ -15,6 +15,7 @@
 )]
 #![warn(missing_docs)]
 
+mod audit;
 mod backup;
 mod bad_links;
 mod bucket;

@@ -107,6 +107,10 @@ kinds! {
         PartialPartitions,
         /// Each member of a declared cluster sees a change of the declaration after its own delay.
         LateDeclarations,
+        /// The members write an audit log.
+        AuditLog,
+        /// An operator sets a quota and a write rate, asks for reports, and disconnects a client.
+        Tenants,
         Backup,
         /// Members keep only a little of the Raft log while it waits to be uploaded to the backup,
         /// so an outage of the bucket leaves a gap in the backup.
@@ -286,6 +290,7 @@ impl Feature {
             | Self::LockHolders
             | Self::BucketDown
             | Self::Cache
+            | Self::AuditLog
             | Self::EarlyCommit
             | Self::LateDeclarations
             | Self::BusyDisasters
@@ -305,6 +310,7 @@ impl Feature {
             | Self::NoDraining
             | Self::RootPassword
             | Self::Resizes
+            | Self::Tenants
             | Self::Placement
             | Self::ReadReplica => 25,
             Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
@@ -402,7 +408,7 @@ impl Plan {
         let mut random = Random::new(seed).split();
         let members = random.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
         let is_declared = random.percent(35);
-        let features = draw_features(members, &mut random);
+        let features = draw_features(seed, members, &mut random);
         let mut steps = draw_steps(members, is_declared, &features, &mut random);
         let mut bootstrap = random.pick(Bootstrap::ALL);
         if !bootstrap.fits(members) || random.percent(70) {
@@ -453,9 +459,13 @@ impl Plan {
     }
 }
 
-fn draw_features(members: usize, random: &mut Random) -> Vec<Feature> {
+fn draw_features(seed: u64, members: usize, random: &mut Random) -> Vec<Feature> {
     let mut features = Vec::new();
+    // Features that are drawn from this stream do not change the rest of a seed's plan.
+    let mut apart = Random::new(!seed).split();
     for &feature in Feature::ALL {
+        let is_apart = matches!(feature, Feature::AuditLog | Feature::Tenants);
+        let random = if is_apart { &mut apart } else { &mut *random };
         let is_possible = feature.prerequisite().is_none_or(|needed| features.contains(&needed));
         if is_possible && feature.fits(members) && random.percent(feature.percent()) {
             features.push(feature);

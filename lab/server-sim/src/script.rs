@@ -12,6 +12,7 @@ use tenure_api::pb::etcdserverpb::DeleteRangeRequest;
 use tenure_workload::{Client, Load, Recorder, compare, read_everything, verdict_of};
 use tokio::task::{JoinHandle, spawn_local};
 
+use crate::audit;
 use crate::backup::Backup;
 use crate::bad_links;
 use crate::clients::{self, Clients};
@@ -95,6 +96,12 @@ fn start_lasting_tasks(cluster: &Rc<Cluster>, backup: Option<&Rc<Backup>>) -> Ve
     }
     if cluster.uses(Feature::LockHolders) {
         tasks.push(spawn_local(clients::hold_locks(cluster.clone())));
+    }
+    if cluster.uses(Feature::AuditLog) {
+        for server in cluster.servers.iter().chain([&cluster.spare]) {
+            // Nothing waits for these tasks, so they read the logs until the very end.
+            spawn_local(audit::check(server.clone(), cluster.report.clone()));
+        }
     }
     if cluster.uses(Feature::Cache) {
         tasks.push(spawn_local(clients::keep_cache(cluster.clone())));

@@ -13,6 +13,7 @@ use tenure_net::Url;
 use tenure_replica::MemberRecord;
 use tenure_runtime::NodeId;
 use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, SimulatedWorld};
+use tenure_server::activity::{AuditLog, RecordOptions};
 use tenure_server::{
     AutoCompaction, BackupConfig, Config, EarlyCommit, Host, MemoryProbe, ServeError, StartError,
     StopError, TlsProtocol, TlsSettings, serve,
@@ -105,6 +106,8 @@ pub(crate) struct Server {
     supervisor: RefCell<Option<(JoinHandle<()>, mpsc::UnboundedSender<Interrupt>)>>,
     /// Whether the process has received SIGTERM, and has not exited yet.
     pub(crate) is_terminating: Cell<bool>,
+    /// The audit log, to which all of the server's processes append.
+    pub(crate) audit: Option<Arc<AuditLog>>,
     control_plane: Rc<ControlPlane>,
     plan: Rc<Plan>,
     random: RefCell<Random>,
@@ -120,6 +123,8 @@ impl Server {
         random: Random,
         report: &Report,
     ) -> Rc<Server> {
+        let includes_reads = index == 0;
+        let audit = || Arc::new(AuditLog::new(&format!("n{}", index + 1), includes_reads));
         Rc::new(Server {
             index,
             machine: simulation.machine(address(index)),
@@ -140,6 +145,7 @@ impl Server {
             is_refused_permanently: false.into(),
             supervisor: None.into(),
             is_terminating: false.into(),
+            audit: plan.has(Feature::AuditLog).then(audit),
             control_plane: control_plane.clone(),
             plan: plan.clone(),
             random: random.into(),
@@ -447,6 +453,7 @@ impl Server {
                 linearizable_reads: self.plan.has(Feature::LinearizableZnodeReads),
                 ..tenure_zookeeper::Options::default()
             },
+            records: RecordOptions { audit: self.audit.clone(), tracer: None },
             ..base_config(&self.machine, name)
         }
     }
@@ -505,7 +512,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         grpc_keepalive_timeout: Duration::ZERO,
         watch_progress_notify_interval: Duration::from_mins(10),
         extensive_metrics: false,
-        records: tenure_server::activity::RecordOptions::default(),
+        records: RecordOptions::default(),
         warning_unary_request_duration: Duration::from_mins(1),
         snapshot_count: 10_000,
         snapshot_catchup_entries: 5000,

@@ -9,6 +9,7 @@ mod lock_holders;
 mod member_list;
 mod patient;
 mod revisions;
+mod tenants;
 mod watches;
 mod zookeeper;
 
@@ -87,6 +88,9 @@ pub(crate) fn start(cluster: &Rc<Cluster>, revision: i64) -> Clients {
     }
     if cluster.uses(Feature::GreedyClients) {
         tasks.push(("the greedy client ends", spawn_local(budgets::be_greedy(cluster.clone()))));
+    }
+    if cluster.uses(Feature::Tenants) {
+        tasks.push(("the write rate is removed", spawn_local(tenants::run(cluster.clone()))));
     }
     Clients { tasks, events }
 }
