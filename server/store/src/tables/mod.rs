@@ -279,9 +279,7 @@ impl Tables {
         }
         // The write may have revoked its own session. A rejection for lack of space is not kept, so
         // that the write can be retried when there is space.
-        if self.leases.contains(*session)
-            && !matches!(result, Err(Rejection::NoSpace | Rejection::Quota(_)))
-        {
+        if self.leases.contains(*session) && !matches!(result, Err(Rejection::NoSpace)) {
             self.sessions.keep(*session, *serial, self.keys.revision(), &result);
         }
         if wanted == Responses::All { Ok(result?.settled()?) } else { result }

@@ -98,7 +98,7 @@ impl Model {
         match content {
             _ if !self.allows(caller, content) => self.skip(),
             Content::Operation(_, _, Some(serial)) if !self.is_due(*serial) => self.skip(),
-            Content::Operation(id, action, serial) => drop(self.attempt(*action, *id, *serial)),
+            Content::Operation(id, action, _) => drop(self.attempt(*action, *id)),
             // Commands that should not be in the log are reported by the checker `operations`.
             Content::Command(command) => drop(self.execute_command(command, caller, time_us)),
             Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => self.skip(),
@@ -167,13 +167,8 @@ impl Model {
     }
 
     /// Executes a client's write as the next entry, and returns its expected outcome. A write that
-    /// exceeds a quota is undone, and does not use up its serial number.
-    pub(crate) fn attempt(
-        &mut self,
-        action: Action,
-        id: OperationId,
-        serial: Option<(i64, u64)>,
-    ) -> Outcome {
+    /// exceeds a quota is undone.
+    pub(crate) fn attempt(&mut self, action: Action, id: OperationId) -> Outcome {
         let revision = self.revision();
         let usage = self.usage();
         let outcome = self.execute(action, id);
@@ -183,9 +178,6 @@ impl Model {
         }
         self.revisions.pop();
         self.skip();
-        if let Some((session, serial)) = serial {
-            self.serials.entry(session).or_default().remove(&serial);
-        }
         Outcome::OverQuota { revision, why }
     }
 

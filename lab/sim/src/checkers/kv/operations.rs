@@ -53,8 +53,6 @@ struct Operation {
     floor: u64,
     stage: Stage,
     executed: Option<(u64, Outcome)>,
-    /// The attempts of a repeatable write that a quota has rejected. A retry is judged again.
-    over_quota: Vec<(u64, Outcome)>,
     /// The log index at which the operation took effect, once a member has responded to it.
     responded_at: Option<u64>,
 }
@@ -161,7 +159,6 @@ impl Operations {
             floor,
             stage,
             executed: None,
-            over_quota: Vec::new(),
             responded_at: None,
         });
     }
@@ -197,7 +194,7 @@ impl Operations {
             Content::Operation(_, _, Some(serial)) if !self.model.is_due(*serial) => {
                 self.model.skip();
             }
-            Content::Operation(id, _, serial) => return self.execute(index, *id, *serial),
+            Content::Operation(id, ..) => return self.execute(index, *id),
             Content::Nothing | Content::Configuration(_) => self.model.skip(),
             Content::Command(command) => match self.model.execute_command(command, caller, time_us)
             {
@@ -215,7 +212,7 @@ impl Operations {
         Ok(())
     }
 
-    fn execute(&mut self, index: u64, id: OperationId, serial: Option<(i64, u64)>) -> Verdict {
+    fn execute(&mut self, index: u64, id: OperationId) -> Verdict {
         let operation = &mut self.each[id.0 as usize];
         require(ONCE, operation.executed.is_none(), || {
             let (before, _) = operation.executed.expect("the rule was broken");
@@ -227,12 +224,7 @@ impl Operations {
                 operation.action
             )
         })?;
-        let outcome = self.model.attempt(operation.action, id, serial);
-        if operation.is_repeatable && matches!(outcome, Outcome::OverQuota { .. }) {
-            operation.over_quota.push((index, outcome));
-        } else {
-            operation.executed = Some((index, outcome));
-        }
+        operation.executed = Some((index, self.model.attempt(operation.action, id)));
         Ok(())
     }
 
@@ -253,14 +245,10 @@ impl Operations {
         if operation.is_repeatable && *result == Err(Rejection::SerialTooOld) {
             return Ok(());
         }
-        let is_told =
-            |it: &&(u64, Outcome)| Some(it.1) == outcome_of(operation.action, result, revision);
-        let rejected = operation.over_quota.iter().rfind(is_told);
-        let attempt = rejected.or(operation.executed.as_ref()).or(operation.over_quota.last());
-        require(ACKNOWLEDGED, attempt.is_some(), || {
+        require(ACKNOWLEDGED, operation.executed.is_some(), || {
             format!("{id} ({:?}) is acknowledged and not committed", operation.action)
         })?;
-        let (index, expected) = *attempt.expect("just checked");
+        let (index, expected) = operation.executed.expect("just checked");
         let told = match result {
             // The response was too large to be kept for a retry, but its revision must be right.
             Err(Rejection::ResponseNotKept { revision }) if operation.is_repeatable => {

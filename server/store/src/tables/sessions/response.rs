@@ -17,7 +17,8 @@ use crate::tables::keys::command::KeyResponse;
 use crate::wire::{DecodeError, Reader, put_bytes, put_list, put_signed, take_list};
 use crate::{
     DeleteRangeResponse, HasValues, KeyValue, LeaseResponse, MAX_TXN_DEPTH, PutResponse,
-    RangeResponse, Rejection, Response, ResponseOp, TxnResponse, ValueError, Values,
+    QuotaRejection, RangeResponse, Rejection, Response, ResponseOp, TxnResponse, ValueError,
+    Values,
 };
 
 /// The maximum size of a response that is kept for retries, in bytes. If the response was longer, a
@@ -26,7 +27,7 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = 4096;
 
 /// The rejections that can be kept as the result of an exactly-once write. Each is encoded as its
 /// index here, so new rejections must be appended.
-const REASONS: [Rejection; 12] = [
+const REASONS: [Rejection; 14] = [
     Rejection::EmptyKey,
     Rejection::KeyNotFound,
     Rejection::ValueProvided,
@@ -39,6 +40,8 @@ const REASONS: [Rejection; 12] = [
     Rejection::Compacted,
     Rejection::FutureRevision,
     Rejection::InvalidSortOption,
+    Rejection::Quota(QuotaRejection::KeysExceeded),
+    Rejection::Quota(QuotaRejection::BytesExceeded),
 ];
 
 const REFUSED: u8 = 0;

@@ -132,7 +132,7 @@ impl Model {
         let not_found = QuotaRejection::NotFound;
         match command.clone() {
             QuotaCommand::SetQuota(prefix, NONE) => {
-                _ = self.quotas.remove(&prefix).ok_or(not_found)?
+                _ = self.quotas.remove(&prefix).ok_or(not_found)?;
             }
             QuotaCommand::SetRate(user, NONE) => _ = self.rates.remove(&user).ok_or(not_found)?,
             QuotaCommand::SetQuota(prefix, limits) => {
@@ -197,9 +197,7 @@ impl Model {
         }
         let _ = self.apply_to_leases(&LeaseCommand::Renew { ids: vec![*session] });
         let response = self.apply(command);
-        if let Err(Rejection::Quota(_)) = response {
-            return response;
-        }
+
         self.responses
             .retain(|kept| kept.0 != *session || kept.1.saturating_add(SESSION_WINDOW) > *serial);
         if self.leases.iter().any(|lease| lease.0 == *session) {
