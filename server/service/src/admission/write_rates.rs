@@ -103,7 +103,8 @@ impl WriteRates {
         let mut entry = Vec::new();
         command.encode(&mut entry);
         // A ZooKeeper connection has one batch at a time, and could only retry it out of turn.
-        let max = if matches!(command, Command::Znodes(_)) { Duration::MAX } else { MAX_DELAY };
+        let waits = matches!(command, Command::Znodes(_)) && command.needs_space();
+        let max = if waits { Duration::MAX } else { MAX_DELAY };
         let delay = self.charge(writes, entry.len(), max);
         // Refusing a delete or a revocation would leave a lock held, and block other users.
         let is_refused = delay.is_none() && command.needs_space();

@@ -16,6 +16,8 @@ use crate::ports::free_ports;
 use crate::process::tenure;
 use crate::zookeeper::{self, Session, buffer, request};
 
+/// ZooKeeper's opcode for a delete.
+const DELETE: i32 = 2;
 const ROOT: &str = "--user root:root's";
 /// The flag for a user who may read and write the keys with the prefixes `/app/` and `/locks/`.
 const ANN: &str = "--user ann:ann's";

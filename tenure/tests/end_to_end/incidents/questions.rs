@@ -2,11 +2,10 @@
 
 use serde_json::Value;
 
-use super::{ANN, ROOT, Site};
+use super::{ANN, DELETE, ROOT, Site};
 use crate::process::Process;
 use crate::zookeeper::{GET_DATA, NO_NODE, buffer, create, read, request};
 
-const DELETE: i32 = 2;
 const EPHEMERAL: i32 = 1;
 const EPHEMERAL_SEQUENTIAL: i32 = 3;
 

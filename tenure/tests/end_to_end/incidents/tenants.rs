@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::{ANN, ROOT, Site};
-use crate::zookeeper::create;
+use super::{ANN, DELETE, ROOT, Site};
+use crate::zookeeper::{buffer, create, request};
 
 #[tokio::test]
 async fn a_quota_stops_only_the_growth_of_its_prefix_and_survives_a_restore() {
@@ -68,4 +68,9 @@ async fn a_write_rate_limits_its_user_on_both_protocols() {
         assert_eq!(session.response().await.0, 0);
     }
     assert!(began.elapsed() > Duration::from_secs(2));
+
+    // The debt of a large write does not keep a lock from being released.
+    site.run(&format!("quota set-rate digest:zoe --bytes 100 {ROOT}"));
+    assert_eq!(session.call(&create("/lock", &vec![0; 100_000], 1)).await, 0);
+    assert_eq!(session.call(&request(DELETE, &[&buffer(b"/lock"), &[255; 4]])).await, 0);
 }
