@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::path::PathBuf;
 
 use serde_json::Value;
@@ -16,6 +16,7 @@ use super::report::{Cell, Report, Row};
 use crate::options::Options;
 use crate::{Failure, exit};
 
+const MAX_LISTED_GAPS: u64 = 10;
 const DELETIONS: [&str; 3] = ["DeleteRange", "Unlock", "delete"];
 const OTHER_WRITES: [&str; 5] = ["Put", "put", "create", "setData", "setACL"];
 /// The results with which a write was executed, or may have been.
@@ -69,18 +70,25 @@ impl AuditArguments {
 
     fn matches(&self, operation: &str, write: &Value) -> bool {
         let wanted = self.name.as_encoded_bytes();
-        let key = unescape(text(write, "key"));
+        // Only the beginning of a long key is logged.
+        let start = text(write, "key").strip_suffix("%..");
+        let key = unescape(start.unwrap_or(text(write, "key")));
+        let is_equal = key == wanted || start.is_some() && wanted.starts_with(&key);
         let end = unescape(text(write, "range_end"));
         let is_within = *key <= *wanted && (end == [0] || *wanted < *end);
         (DELETIONS.contains(&operation) || !self.deleted && OTHER_WRITES.contains(&operation))
-            && (key == wanted || is_within || self.prefix && key.starts_with(wanted))
+            && (is_equal || is_within || self.prefix && key.starts_with(wanted))
     }
 
     /// Calls `visit` with each line of each file; with `null` for a line that is not JSON.
     fn for_each_line(&self, mut visit: impl FnMut(Value)) -> Result<(), Failure> {
         for path in &self.files {
             let failed = |error| Failure::new(exit::ERROR, format!("{}: {error}", path.display()));
-            for line in BufReader::new(File::open(path).map_err(failed)?).split(b'\n') {
+            let mut file = BufReader::new(File::open(path).map_err(failed)?);
+            if file.fill_buf().map_err(failed)?.first().is_some_and(|&byte| byte != b'{') {
+                return Err(failed(io::Error::other("not an audit log; is it compressed?")));
+            }
+            for line in file.split(b'\n') {
                 visit(serde_json::from_slice(&line.map_err(failed)?).unwrap_or_default());
             }
         }
@@ -95,6 +103,9 @@ pub(crate) fn audit(options: &Options, arguments: &AuditArguments) -> Result<(),
     let mut count = 0;
     let mut gaps = 0_u64;
     arguments.for_each_line(|mut line| {
+        if line["call"] == "AuditGap" && gaps < MAX_LISTED_GAPS {
+            eprintln!("Member {} has lost lines before {}.", line["member"], line["time"]);
+        }
         gaps += u64::from(!line.is_object() || line["call"] == "AuditGap");
         let Some(write) = arguments.find(&line).cloned() else { return };
         for field in ["key", "range_end"] {

@@ -35,14 +35,15 @@ pub enum QuotaCommand {
 
 /// Arguments of `quota set`.
 #[derive(Clone, Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
 pub struct SetArguments {
     /// The prefix, whose previous limits are replaced
     prefix: OsString,
     /// The maximum number of keys
-    #[arg(long, value_name = "COUNT", required_unless_present = "bytes")]
+    #[arg(long, value_name = "COUNT", group = "limits")]
     keys: Option<u64>,
     /// The maximum size of the keys and their values, such as 500MB or 2GiB
-    #[arg(long, value_name = "SIZE", value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = size, group = "limits")]
     bytes: Option<u64>,
     /// Set the quota even if the prefix has only znodes, which it does not limit
     #[arg(long)]
@@ -51,14 +52,15 @@ pub struct SetArguments {
 
 /// Arguments of `quota set-rate`.
 #[derive(Clone, Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
 pub struct RateArguments {
     /// The user; for ZooKeeper's clients sasl:NAME, x509:SUBJECT or digest:NAME
     name: String,
     /// The maximum number of writes per second
-    #[arg(long, value_name = "COUNT", required_unless_present = "bytes")]
+    #[arg(long, value_name = "COUNT", group = "limits")]
     writes: Option<u64>,
     /// The maximum size of the writes per second, such as 1MB
-    #[arg(long, value_name = "SIZE", value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = size, group = "limits")]
     bytes: Option<u64>,
     /// Set the rate even if there is no such user, as for the common name of a certificate
     #[arg(long)]
@@ -129,7 +131,11 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
         }
         QuotaCommand::List(it) => {
             let report = Report::new(&it.options)?;
-            show(report, &list(&it.options).await?, "There are no quotas and no write rates.")
+            show(
+                report,
+                &list(&it.options).await?,
+                "There are no quotas or write rates that you may see.",
+            )
         }
     }
 }
@@ -142,7 +148,8 @@ async fn refuse_znodes(options: &Options, prefix: Bytes) -> Result<(), Failure> 
     let has_any = |entries: &[UsageEntry]| entries.first().is_some_and(|total| total.keys > 0);
     if has_any(&usage.znodes) && !has_any(&usage.keys) {
         let message = "this prefix has only znodes, and this command limits only keys\n\
-                       Use zkCli's setquota for znodes, or --force to limit future keys.";
+                       For znodes, use zkCli's setquota and the members' \
+                       --zookeeper-enforce-quota. --force limits future keys.";
         return Err(Failure::new(exit::ERROR, message));
     }
     Ok(())

@@ -11,10 +11,13 @@ use super::report::{Cell, Report, Row};
 use crate::Failure;
 use crate::options::Options;
 
+/// The number of rows from which a member shortens the prefixes of new rows.
+const MAX_PRECISE_ROWS: usize = 1024;
+
 /// Arguments of `top`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct TopArguments {
-    /// Count only the load on this prefix, of up to three directories
+    /// Count only the load on this directory, of up to three levels; for a key, on its directory
     #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: OsString,
     /// The rankings to show
@@ -146,15 +149,25 @@ fn host(client: &Client) -> String {
     }
 }
 
-/// Returns the prefix by which rows are selected. If no row is as precise as `wanted`, that is the
-/// longest directory above `wanted` that has a row.
-fn resolve<'a>(wanted: &'a [u8], prefixes: impl Iterator<Item = &'a [u8]>) -> &'a [u8] {
-    let shared = prefixes.filter_map(|prefix| {
-        let is_above = prefix.ends_with(b"/") && wanted.starts_with(prefix)
-            || wanted.strip_suffix(b"/") == Some(prefix);
-        if prefix.starts_with(wanted) { Some(wanted) } else { is_above.then_some(prefix) }
-    });
-    shared.max_by_key(|prefix| prefix.len()).unwrap_or(wanted)
+/// Whether a row's prefix is in `directory`. A top-level key or znode has a row of its own name.
+fn is_within(prefix: &[u8], directory: &[u8]) -> bool {
+    prefix.starts_with(directory)
+        || !prefix.is_empty() && directory.strip_suffix(b"/") == Some(prefix)
+}
+
+/// Returns the directory to report for the argument `name`, since load is counted by directory. A
+/// name without a final slash is a directory if it has rows, and otherwise a key in its parent.
+fn resolve<'a>(name: &[u8], mut prefixes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    const MAX_DIRECTORIES: usize = 3;
+    let own = [name, b"/"].concat();
+    let slashes = (1..name.len()).filter(|&at| name[at] == b'/');
+    match slashes.take(MAX_DIRECTORIES).last() {
+        None if matches!(name, b"" | b"/") => name.to_vec(),
+        Some(at) if name.ends_with(b"/") || !prefixes.any(|it| is_within(it, &own)) => {
+            name[..=at].to_vec()
+        }
+        Some(_) | None => own,
+    }
 }
 
 /// Runs `tenure top`.
@@ -163,7 +176,7 @@ pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(
     let Responses { received, completeness } =
         ask_all(options, async |mut admin: Admin| admin.load(LoadRequest {}).await).await?;
     let prefixes = received.iter().flat_map(|(_, it)| &it.rows).map(|row| &row.prefix[..]);
-    let prefix = resolve(arguments.prefix.as_encoded_bytes(), prefixes);
+    let prefix = &resolve(arguments.prefix.as_encoded_bytes(), prefixes);
     let is_wanted = |it: &&Client| {
         arguments
             .client
@@ -182,7 +195,7 @@ pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(
         let mut totals = BTreeMap::<Labels, Total>::new();
         for (member, response) in &received {
             let seconds = response.window_ms.max(1000) as f64 / 1e3;
-            for row in response.rows.iter().filter(|row| row.prefix.starts_with(prefix)) {
+            for row in response.rows.iter().filter(|row| is_within(&row.prefix, prefix)) {
                 let Some(client) = row.client.as_ref().filter(is_wanted) else { continue };
                 for labels in group.labels(member, client, &row.prefix) {
                     totals.entry(labels).or_default().add(row, seconds);
@@ -205,14 +218,36 @@ pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(
         };
         report.table(group.name(), ranking.into_iter().take(arguments.limit).map(row));
     }
-    let rows = received.iter().flat_map(|(_, it)| &it.rows);
+    let coarse = received.iter().filter(|(_, it)| it.rows.len() >= MAX_PRECISE_ROWS);
+    let rows = coarse.flat_map(|(_, it)| &it.rows);
     let above = rows.filter(|it| {
         (1..prefix.len()).contains(&it.prefix.len())
             && it.prefix.ends_with(b"/")
             && prefix.starts_with(&it.prefix)
     });
     if let requests @ 1.. = above.map(|row| row.requests).sum::<u64>() {
-        eprintln!("{requests} more requests were counted only for a shorter prefix.");
+        eprintln!("With so many prefixes, up to {requests} requests count only for a shorter one.");
     }
     report.print().and(completeness)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_argument_selects_one_directory() {
+        let rows = ["/reg/", "/reg/hotel/", "/solr"].map(str::as_bytes);
+        for (name, directory) in [
+            ("/reg/hot", "/reg/"),
+            ("/reg/hotel", "/reg/hotel/"),
+            ("/reg/idle/", "/reg/idle/"),
+            ("/a/b/c/d/", "/a/b/c/"),
+            ("/solr", "/solr/"),
+            ("", ""),
+        ] {
+            assert_eq!(resolve(name.as_bytes(), rows.into_iter()), directory.as_bytes(), "{name}");
+        }
+        assert!(is_within(b"/solr", b"/solr/") && !is_within(b"", b"/"));
+    }
 }
