@@ -4,7 +4,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use tracing_subscriber::fmt::format::Writer;
@@ -23,9 +23,10 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    /// Opens a file for appending, and creates it if it does not exist.
+    /// Opens a file for appending, and creates it if it does not exist. Logs name keys and clients,
+    /// so only the owner and the group may read a new file.
     pub(super) fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<LogFile> {
-        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        let file = OpenOptions::new().create(true).append(true).mode(0o640).open(path)?;
         Ok(LogFile { path: path.to_owned(), file, rotation })
     }
 
