@@ -1,6 +1,7 @@
 //! The source of a request: a client's address, protocol and user.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -82,7 +83,7 @@ impl fmt::Display for Address {
 }
 
 /// The client that has sent a request.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Origin {
     /// The client's address.
     pub address: Address,
@@ -90,6 +91,25 @@ pub struct Origin {
     pub protocol: Protocol,
     /// The client's user, not escaped. A ZooKeeper client has identities such as `sasl:kafka`.
     pub user: Option<Arc<str>>,
+}
+
+/// A hash of fewer and larger parts than the derived one, because every request computes it.
+impl Hash for Origin {
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let bits = |ip| match ip {
+            IpAddr::V4(ip) => u128::from(ip.to_bits()),
+            IpAddr::V6(ip) => ip.to_bits(),
+        };
+        state.write_u128(match self.address {
+            Address::Connection(ip, port) => bits(ip) ^ (u128::from(port) << 112),
+            Address::Host(ip) => bits(ip),
+            Address::Local | Address::Unknown => 0,
+        });
+        if let Some(user) = &self.user {
+            state.write(user.as_bytes());
+        }
+    }
 }
 
 impl Origin {

@@ -175,8 +175,9 @@ impl Execution<'_> {
     }
 
     fn existing(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
-        require(is_valid_path(path), Code::BadArguments)?;
+        // The path of an existing znode is valid, and checking it costs more than the lookup.
         self.permitted(path, wanted)
+            .map_err(|code| if is_valid_path(path) { code } else { Code::BadArguments })
     }
 
     /// Returns the parent of `path` if the client has a `wanted` permission on it. As in ZooKeeper,
