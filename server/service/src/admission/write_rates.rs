@@ -16,8 +16,8 @@ use tokio::time::{Duration, Instant};
 use crate::activity::{Origin, current_origin};
 use crate::error::Limit;
 
-/// The time for which a user can save up its rate.
-const BURST: Duration = Duration::from_secs(1);
+/// The time for which a user can save up its rate. Other users' writes wait behind such a burst.
+const BURST: Duration = Duration::from_millis(100);
 /// The maximum delay of a write of etcd's API.
 const MAX_DELAY: Duration = Duration::from_secs(1);
 
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_passes_then_writes_wait_and_then_they_are_rejected() {
+    fn writes_above_the_rate_wait_and_then_are_rejected() {
         let now = Instant::now();
         let mut bucket =
             Bucket { limits: QuotaLimits { count: Some(2), bytes: Some(1000) }, used_until: now };
@@ -164,9 +164,9 @@ mod tests {
                 .reserve(now + Duration::from_secs(after_s), 1, bytes, MAX_DELAY)
                 .map(|it| it.as_millis())
         };
-        let delays = [(); 7].map(|()| delay_ms(0, 1));
-        assert_eq!(delays, [Some(0), Some(0), Some(0), Some(500), Some(1000), None, None]);
+        let delays = [(); 5].map(|()| delay_ms(0, 1));
+        assert_eq!(delays, [Some(0), Some(400), Some(900), None, None]);
         assert_eq!(delay_ms(10, 5000), Some(0), "a write may be larger than a second's bytes");
-        assert_eq!([delay_ms(12, 1), delay_ms(14, 1)], [None, Some(0)]);
+        assert_eq!([delay_ms(12, 1), delay_ms(15, 1)], [None, Some(0)]);
     }
 }
