@@ -62,8 +62,12 @@ pub struct LoadRow {
 /// The load by client and prefix, in fewer than 17,500 rows.
 #[derive(Default)]
 pub struct LoadTable {
-    rows: HashTable<LoadRow>,
+    rows: Vec<LoadRow>,
+    /// The position of each row in `rows`, by its client and prefix.
+    positions: HashTable<usize>,
     hasher: DefaultHashBuilder,
+    /// The position of the row that was used last. Pipelined requests mostly need it again.
+    last_used: usize,
 }
 
 impl LoadTable {
@@ -86,18 +90,23 @@ impl LoadTable {
 
     /// Adds `load` to a row, unless the row is new and the table has `max_rows` already.
     fn try_add(&mut self, origin: &Origin, prefix: &[u8], load: &Load, max_rows: usize) -> bool {
-        let hash_of = |origin: &Origin, prefix: &[u8]| self.hasher.hash_one((origin, prefix));
-        let hash = hash_of(origin, prefix);
-        if let Some(row) =
-            self.rows.find_mut(hash, |it| it.origin == *origin && *it.prefix == *prefix)
-        {
-            row.load.add(load);
-        } else if self.rows.len() < max_rows {
-            let row = LoadRow { origin: origin.clone(), prefix: prefix.into(), load: *load };
-            self.rows.insert_unique(hash, row, |row| hash_of(&row.origin, &row.prefix));
-        } else {
-            return false;
+        let matches = |row: &LoadRow| row.origin == *origin && *row.prefix == *prefix;
+        if !self.rows.get(self.last_used).is_some_and(matches) {
+            let LoadTable { rows, positions, hasher, last_used } = self;
+            let hash = hasher.hash_one((origin, prefix));
+            if let Some(&at) = positions.find(hash, |&at| matches(&rows[at])) {
+                *last_used = at;
+            } else if rows.len() < max_rows {
+                *last_used = rows.len();
+                let load = Load::default();
+                rows.push(LoadRow { origin: origin.clone(), prefix: prefix.into(), load });
+                let rehash = |&at: &usize| hasher.hash_one((&rows[at].origin, &*rows[at].prefix));
+                positions.insert_unique(hash, *last_used, rehash);
+            } else {
+                return false;
+            }
         }
+        self.rows[self.last_used].load.add(load);
         true
     }
 

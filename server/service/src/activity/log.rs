@@ -9,7 +9,7 @@ use tenure_net::ReasonThrottle;
 use tokio::time::{Duration, Instant};
 use tracing::Level;
 
-use super::record::{Class, Record, Verdict, escape_key};
+use super::record::{Class, Record, Verdict, escape_key, time_between};
 
 /// The maximum number of slow or denied requests that are logged in a minute, for one host, user
 /// and call.
@@ -85,7 +85,7 @@ impl RequestLog {
             }
             (Verdict::Succeeded | Verdict::Failed, _) => {
                 !record.may_last
-                    && ended - record.began > self.threshold
+                    && time_between(record.began, ended) > self.threshold
                     && warn(&self.slow, BURST, "request stats")
             }
         };

@@ -18,5 +18,5 @@ pub use audit::{AuditBatch, AuditLog};
 pub(crate) use describe::describe_change;
 pub use load::{Load, LoadRow, LoadTable};
 pub use origin::{Address, Origin, Protocol};
-pub use record::{Class, KeyWrite, Phases, Record, Verdict, escape_key};
+pub use record::{Class, KeyWrite, Phases, Record, Verdict, escape_key, time_between};
 pub use recorder::{RecordOptions, Recorder, Recording, Tracer, current_origin, note};

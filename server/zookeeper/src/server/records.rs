@@ -5,7 +5,7 @@ use tenure_kv::Owner;
 use tenure_kv::zookeeper::{Read, Request, Response};
 use tenure_service::Service;
 use tenure_service::activity::{
-    Address, Class, KeyWrite, Origin, Protocol, Record, Recording, Verdict,
+    Address, Class, KeyWrite, Origin, Protocol, Record, Recording, Verdict, time_between,
 };
 use tenure_store::znodes::{Code, Op, Refusal, Session, Write};
 use tokio::time::Instant;
@@ -144,7 +144,7 @@ impl Records {
         let metrics = &self.service.metrics().zookeeper;
         let is_write = record.class == Class::Write;
         let seconds = if is_write { &metrics.seconds.update } else { &metrics.seconds.read };
-        seconds.observe((now - record.began).as_secs_f64());
+        seconds.observe(time_between(record.began, now).as_secs_f64());
         match result {
             Err(code) | Ok(Response::Aborted(_, code)) => {
                 record.result = code.name();

@@ -10,7 +10,7 @@ use tenure_kv::{Owner, Proposal};
 use tenure_net::ReasonThrottle;
 use tenure_net::socket::RemoteAddr;
 use tenure_raft::Time;
-use tenure_service::activity::{Address, Load, LoadTable, Origin, Protocol};
+use tenure_service::activity::{Address, Load, LoadTable, Origin, Protocol, time_between};
 use tenure_service::{Service, TreeUpdate};
 use tenure_store::Command;
 use tenure_store::znodes::{Effect, Outcome, Tree};
@@ -103,7 +103,7 @@ impl State {
                 output
             {
                 let xid = if tag.xid < 0 { peer.last.xid } else { tag.xid };
-                let latency_us = (now - *arrived).as_micros() as u64;
+                let latency_us = time_between(*arrived, now).as_micros() as u64;
                 let statistics = &mut self.statistics;
                 peer.last =
                     LastResponse { opcode: tag.opcode, xid, zxid: *zxid, time_ms, latency_us };
