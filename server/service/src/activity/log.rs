@@ -105,7 +105,7 @@ impl RequestLog {
         message: &str,
     ) -> bool {
         // A client can invent the user of a login, and would use up the limits of other hosts.
-        let user = record.origin.verified_user().filter(|_| record.class != Class::Login);
+        let user = if record.class == Class::Login { None } else { record.origin.verified_user() };
         let reason =
             self.hasher.hash_one((record.origin.address.host(), user, record.call, &record.error));
         let times =

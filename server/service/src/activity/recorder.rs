@@ -148,9 +148,11 @@ impl Recorder {
             (Some(Owner::Session(_)), false) => ("SessionEnded", Protocol::ZooKeeper),
             (None, _) => ("ZnodeExpired", Protocol::ZooKeeper),
         };
-        // Any client can have asked for the end, and that request has a record of its own.
-        let holder = owner.and_then(|owner| self.holders().remove(owner)).filter(|_| is_expiry);
-        let origin = holder.map_or(Origin::new(Address::Unknown, protocol), |it| it.origin);
+        let origin = match owner.and_then(|owner| self.holders().remove(owner)) {
+            Some(holder) if is_expiry => holder.origin,
+            // Any client can have asked for the end, and that request has a record of its own.
+            Some(_) | None => Origin::new(Address::Unknown, protocol),
+        };
         let mut record =
             Record { owner, revision, ..Record::new(origin, call, Class::Write, Instant::now()) };
         record.succeed();
