@@ -16,6 +16,7 @@ async fn a_quota_stops_only_the_growth_of_its_prefix_and_survives_a_restore() {
     site.assert_fails(&format!("quota set /app/inner/ --keys 1 {ROOT}"), "overlaps");
     site.assert_fails(&format!("quota remove /ap {ROOT}"), "no such quota");
     site.assert_fails(&format!("quota set-rate nobody --writes 1 {ROOT}"), "no user");
+    site.assert_fails(&format!("quota set-rate digest:%C3%A9 --writes 1 {ROOT}"), "percent");
     assert_eq!(site.session(40_000).await.call(&create("/znode", b"", 0)).await, 0);
     site.assert_fails(&format!("quota set /znode --keys 1 {ROOT}"), "only znodes");
     site.assert_fails(&format!("put /app/a 123456789 {ANN}"), "no more bytes");

@@ -71,13 +71,23 @@ pub(crate) async fn who(options: &Options, arguments: &WhoArguments) -> Result<(
         ]
     };
     report.table("keys", listed.holders.iter().filter(|it| it.session == 0).map(row));
-    report.table("znodes", listed.holders.iter().filter(|it| it.session != 0).map(row));
+    report.table("znodes", znodes_by_lock(&listed.holders).into_iter().map(row));
     report.field("count", listed.count);
     if listed.count > 1 {
-        report
-            .say(format!("{} in all, oldest first. The oldest of a lock holds it.", listed.count));
+        report.say(format!("{} in all. The first of each lock holds it.", listed.count));
+    }
+    if received.iter().flat_map(|(_, it)| &it.holders).all(|it| it.client.is_none()) {
+        report.say("No member has heard from the client since its start. Try `tenure audit KEY`.");
     }
     report.print().and(completeness)
+}
+
+/// Returns the znodes among `holders`, grouped by parent. Unlike in etcd, a lock is independent of
+/// the locks below it, so their holders must not come first.
+fn znodes_by_lock(holders: &[Holder]) -> Vec<&Holder> {
+    let mut znodes: Vec<_> = holders.iter().filter(|it| it.session != 0).collect();
+    znodes.sort_by_key(|&it| it.key.rsplitn(2, |&byte| byte == b'/').nth(1));
+    znodes
 }
 
 /// Runs `tenure kill`.
@@ -101,4 +111,18 @@ pub(crate) async fn kill(options: &Options, arguments: &KillArguments) -> Result
     report.say(format!("Closed {closed} connection(s) from {}", request.address));
     report.field("closed", closed);
     report.print().and(completeness)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_holder_of_a_lock_precedes_those_of_nested_locks() {
+        let oldest_first = ["/n/sub/a", "/n/z", "/n/b"];
+        let holders =
+            oldest_first.map(|key| Holder { key: key.into(), session: 1, ..Holder::default() });
+        let listed: Vec<_> = znodes_by_lock(&holders).iter().map(|it| it.key.clone()).collect();
+        assert_eq!(listed, ["/n/z", "/n/b", "/n/sub/a"]);
+    }
 }

@@ -157,6 +157,11 @@ async fn refuse_znodes(options: &Options, prefix: Bytes) -> Result<(), Failure> 
 
 async fn require_user(options: &Options, name: &str) -> Result<(), Failure> {
     if ["sasl:", "x509:", "digest:"].iter().any(|scheme| name.starts_with(scheme)) {
+        if name.contains(" + ") || name.contains('%') {
+            let message = "no client would have this name\nGive one identity, without the \
+                           percent-encoding of `tenure top`. --force takes the name as it is.";
+            return Err(Failure::new(exit::ERROR, message));
+        }
         return Ok(());
     }
     let exists = async |connection| match AuthClient::new(connection)
@@ -171,7 +176,8 @@ async fn require_user(options: &Options, name: &str) -> Result<(), Failure> {
     if connection::request(options, Kind::Read, exists).await? {
         return Ok(());
     }
-    let hint = "Use the name that `tenure top` shows, or --force for a certificate without a user.";
+    let hint = "A rate needs a client that has logged in. Use the name that `tenure top` shows, or \
+                --force for a certificate without a user.";
     Err(Failure::new(exit::ERROR, format!("there is no user {name}\n{hint}")))
 }
 

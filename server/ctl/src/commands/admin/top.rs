@@ -17,7 +17,7 @@ const MAX_PRECISE_ROWS: usize = 1024;
 /// Arguments of `top`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct TopArguments {
-    /// Count only the load on this directory, of up to three levels; for a key, on its directory
+    /// Count only the load on this directory (with a final slash), or on the directory of this key
     #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: OsString,
     /// The rankings to show
@@ -156,17 +156,14 @@ fn is_within(prefix: &[u8], directory: &[u8]) -> bool {
 }
 
 /// Returns the directory to report for the argument `name`, since load is counted by directory. A
-/// name without a final slash is a directory if it has rows, and otherwise a key in its parent.
-fn resolve<'a>(name: &[u8], mut prefixes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+/// name without a final slash may be a key, whose own load counts for its parent.
+fn resolve(name: &[u8]) -> Vec<u8> {
     const MAX_DIRECTORIES: usize = 3;
-    let own = [name, b"/"].concat();
     let slashes = (1..name.len()).filter(|&at| name[at] == b'/');
     match slashes.take(MAX_DIRECTORIES).last() {
         None if matches!(name, b"" | b"/") => name.to_vec(),
-        Some(at) if name.ends_with(b"/") || !prefixes.any(|it| is_within(it, &own)) => {
-            name[..=at].to_vec()
-        }
-        Some(_) | None => own,
+        Some(at) => name[..=at].to_vec(),
+        None => [name, b"/"].concat(),
     }
 }
 
@@ -175,8 +172,7 @@ pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(
     let mut report = Report::new(options)?;
     let Responses { received, completeness } =
         ask_all(options, async |mut admin: Admin| admin.load(LoadRequest {}).await).await?;
-    let prefixes = received.iter().flat_map(|(_, it)| &it.rows).map(|row| &row.prefix[..]);
-    let prefix = &resolve(arguments.prefix.as_encoded_bytes(), prefixes);
+    let prefix = &resolve(arguments.prefix.as_encoded_bytes());
     let is_wanted = |it: &&Client| {
         arguments
             .client
@@ -237,16 +233,14 @@ mod tests {
 
     #[test]
     fn an_argument_selects_one_directory() {
-        let rows = ["/reg/", "/reg/hotel/", "/solr"].map(str::as_bytes);
         for (name, directory) in [
             ("/reg/hot", "/reg/"),
-            ("/reg/hotel", "/reg/hotel/"),
             ("/reg/idle/", "/reg/idle/"),
             ("/a/b/c/d/", "/a/b/c/"),
             ("/solr", "/solr/"),
             ("", ""),
         ] {
-            assert_eq!(resolve(name.as_bytes(), rows.into_iter()), directory.as_bytes(), "{name}");
+            assert_eq!(resolve(name.as_bytes()), directory.as_bytes(), "{name}");
         }
         assert!(is_within(b"/solr", b"/solr/") && !is_within(b"", b"/"));
     }
