@@ -56,7 +56,7 @@ pub struct Moment {
     pub point: Point,
     /// A time at which the cluster had this state.
     pub time: Timestamp,
-    /// The state machine's [cursor](tenure_runtime::capability::Incremental::cursor) at the point,
+    /// The state machine's cursor at the point,
     /// such as a revision, or 0 if the state machine has no cursor. For `Range::last`, this may be
     /// the cursor of an earlier state.
     pub cursor: u128,
@@ -71,7 +71,7 @@ pub enum Target {
     Latest,
     /// The state after all entries that were written up to this time.
     Time(Timestamp),
-    /// The first state whose [cursor](tenure_runtime::capability::Incremental::cursor) (the state
+    /// The first state whose cursor (the state
     /// machine's own position, such as a revision) is at least `first`. The target matches no state
     /// if that cursor exceeds `last`.
     Cursor {

@@ -220,7 +220,7 @@ impl<M: StateMachine> State<M> {
         Conditions { term, session }: Conditions,
         apply: impl FnOnce(&mut M, &mut Context<'_>, &M::Command) -> Result<M::Output, E>,
     ) -> Result<Option<Result<M::Output, Failure>>, E> {
-        let session = session.zip(M::CAPABILITIES.outputs);
+        let session = session.zip(M::SESSIONS.0);
         let earlier = match &session {
             _ if term.is_some_and(|term| term != context.term) => Some(Err(Failure::LeaderChanged)),
             None => None,
@@ -286,7 +286,7 @@ impl<M: StateMachine> State<M> {
                 ClusterEvent::Diverged(id)
             }
             Some(ClusterCommand::Disagreement) => {
-                self.cluster.disagrees = M::CAPABILITIES.stops_on_disagreement;
+                self.cluster.disagrees = M::STOPS_ON_DISAGREEMENT;
                 ClusterEvent::Disagreement
             }
             Some(ClusterCommand::Settle { data_hash, is_confirmed, .. }) => {
@@ -315,7 +315,7 @@ impl<M: StateMachine> State<M> {
             }
         };
         if is_new {
-            (M::CAPABILITIES.advance)(&mut self.machine, context, event);
+            self.machine.advance(context, event);
         }
     }
 
@@ -384,11 +384,9 @@ impl<M: StateMachine> State<M> {
         effects: &mut Effects,
     ) -> Result<Outcome<M::Output>, ApplyError> {
         let decoded = decode::<M>(&committed.entry, level)?;
-        self.apply_with(committed, decoded, compare_entries, effects, M::CAPABILITIES.try_apply)
-            .map_err(|error| ApplyError::Unreadable {
-                id: committed.entry.id,
-                why: error.to_string(),
-            })
+        self.apply_with(committed, decoded, compare_entries, effects, M::try_apply).map_err(
+            |error| ApplyError::Unreadable { id: committed.entry.id, why: error.to_string() },
+        )
     }
 }
 
@@ -398,7 +396,7 @@ pub enum ApplyError {
     /// This release cannot execute the entry. The member must stop.
     #[error(transparent)]
     NotUnderstood(#[from] NotUnderstood),
-    /// [`SlowCommands::try_apply`](crate::capability::SlowCommands::try_apply) failed. The entry is
+    /// `StateMachine::try_apply` failed. The entry is
     /// retried later.
     #[error("the state machine cannot read what it needs for entry {id}: {why}")]
     Unreadable {
@@ -417,7 +415,7 @@ pub struct ApplyJob<M> {
     pub(crate) level: FeatureLevel,
     pub(crate) compare_entries: u64,
     /// The job stops early once the state machine holds this many bytes in memory that a checkpoint
-    /// would move to files ([unsaved bytes](crate::capability::Files::unsaved_bytes)). Even a small
+    /// would move to files (unsaved bytes). Even a small
     /// entry may add many.
     pub(crate) max_unsaved_bytes: u64,
 }
@@ -457,7 +455,7 @@ impl<M: StateMachine> ApplyJob<M> {
                 Err(error) => return ApplyDone { error: Some(error), ..done },
             }
             done.remaining.pop_front();
-            if (M::CAPABILITIES.unsaved_bytes)(&done.state.machine) >= max_unsaved_bytes {
+            if done.state.machine.unsaved_bytes() >= max_unsaved_bytes {
                 break;
             }
         }

@@ -88,7 +88,7 @@ impl Release {
     pub(crate) fn new<M: StateMachine>(level: FeatureLevel) -> Release {
         let command = M::Command::shape().into();
         let state = M::state_shape().into();
-        let schema = Schema { command, state, has_sessions: M::CAPABILITIES.has_sessions() };
+        let schema = Schema { command, state, has_sessions: M::SESSIONS.is_enabled() };
         Release { level, machine_level: M::FEATURE_LEVEL, schema }
     }
 

@@ -115,7 +115,7 @@ impl<D: Disk> Recovery<D> {
         self.restored.entries.push(alone);
         self.apply_log(&mut state)?;
         state.cluster.accept_state();
-        (M::CAPABILITIES.on_forced)(&mut state.machine, term);
+        state.machine.on_forced(term);
         let mut history = start.record.history.clone();
         if !start.record.is_forcing {
             // The record lacks the id if the member has crashed right after it learned the id.

@@ -48,8 +48,8 @@ pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{LogWorker, StartedJob};
 pub use machine::{
-    Capabilities, ClusterEvent, Codec, Context, FileId, FileInfo, Garbage, Notice, SessionId,
-    Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, capability,
+    ClusterEvent, Codec, Context, FileId, FileInfo, Garbage, Notice, SessionId, Sessions, Shape,
+    SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced,
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_state, load_with_serde, save_state, save_with_serde};

@@ -121,11 +121,11 @@ pub struct StateQuery {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Repair {
     /// A request for damaged data, from
-    /// [`Repair::repair_request`](crate::capability::Repair::repair_request). It is sent to all
+    /// `StateMachine::repair_request`. It is sent to all
     /// other members.
     Request(Bytes),
     /// The response to a request, from
-    /// [`Repair::serve_repair`](crate::capability::Repair::serve_repair). Empty if the sender has
+    /// `StateMachine::serve_repair`. Empty if the sender has
     /// none of the data.
     Response(Bytes),
     /// A request to the leader for a snapshot that covers this index, whose entry the sender cannot
@@ -274,7 +274,7 @@ pub struct ChangeMembers {
     /// Whether to make the change even if the reachable members would not form a quorum afterwards.
     pub force: bool,
     /// The client's credentials, if any, which the leader passes to
-    /// [`ClusterHooks::may_change_members`](crate::capability::ClusterHooks::may_change_members).
+    /// `StateMachine::may_change_members`.
     /// Never an empty byte string.
     pub caller: Option<Bytes>,
 }

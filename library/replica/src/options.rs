@@ -80,7 +80,7 @@ pub struct Options {
     /// larger.
     pub checkpoint_bytes: u64,
     /// A checkpoint is taken without delay when it would free this many bytes of the state
-    /// machine's memory ([unsaved bytes](crate::capability::Files::unsaved_bytes)). At three times
+    /// machine's memory (unsaved bytes). At three times
     /// this number, apply waits for the checkpoint.
     pub max_unsaved_bytes: u64,
     /// The time between two passes of the scrub, which verifies the checksums of the newest

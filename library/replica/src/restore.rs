@@ -110,7 +110,7 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
     /// The current version of the state, such as a revision: see
     /// [`Position::cursor`](crate::Position::cursor).
     pub fn cursor(&self) -> u128 {
-        (M::CAPABILITIES.cursor)(&self.state.machine)
+        self.state.machine.cursor()
     }
 
     /// The [hash of the log](crate::Position::log_hash) up to the last applied entry; `None` before
@@ -150,7 +150,7 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
     }
 
     /// Takes a checkpoint to free memory, if the state machine has at least `max_unsaved_bytes`
-    /// [unsaved bytes](crate::capability::Files::unsaved_bytes).
+    /// unsaved bytes.
     ///
     /// The checkpoint belongs to the old cluster, so use this only in a directory that no member
     /// will start from.
@@ -159,7 +159,7 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
     ///
     /// Fails if the checkpoint cannot be written.
     pub fn limit_memory(mut self, max_unsaved_bytes: u64) -> Result<Self, RecoveryError> {
-        if (M::CAPABILITIES.unsaved_bytes)(&self.state.machine) >= max_unsaved_bytes.max(1) {
+        if self.state.machine.unsaved_bytes() >= max_unsaved_bytes.max(1) {
             self.state = take_checkpoint(&mut self.checkpoints, self.snapshot.clone(), self.state)?;
         }
         Ok(self)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_raft::{Index, NodeId};
 
 use crate::identity::HistoryId;
-use crate::machine::sessions::Sessions;
+use crate::machine::sessions::SessionTable;
 use crate::machine::{SnapshotWriter, StateMachine};
 use crate::membership::cluster_state::{ClusterState, Inheritance};
 
@@ -15,7 +15,7 @@ use crate::membership::cluster_state::{ClusterState, Inheritance};
 pub struct State<M> {
     pub(crate) machine: M,
     pub(crate) cluster: ClusterState,
-    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) sessions: Arc<SessionTable>,
     pub(crate) applied_index: Index,
     /// Whether this is a copy for a worker, while the replica keeps the original.
     pub(crate) is_fork: bool,
@@ -34,7 +34,7 @@ pub struct Position {
     /// `index`.
     pub log_hash: u64,
     /// The version of the state, such as a revision: the state machine's
-    /// [cursor](crate::capability::Incremental::cursor). 0 for a machine without incremental
+    /// cursor. 0 for a machine without incremental
     /// snapshots.
     pub cursor: u128,
     /// The state machine's [hash](StateMachine::state_hash). `None` if the machine has no hash, or
@@ -56,7 +56,7 @@ impl<M: StateMachine> State<M> {
             history_id: self.cluster.history_id?,
             index: self.applied_index,
             log_hash: self.cluster.log_hash()?,
-            cursor: (M::CAPABILITIES.cursor)(&self.machine),
+            cursor: self.machine.cursor(),
             state_hash: is_compared.then(|| self.machine.state_hash()).flatten(),
         })
     }
@@ -109,7 +109,7 @@ impl<M: StateMachine> State<M> {
     }
 
     /// Writes the state machine's snapshot to `out`, as for a checkpoint: the whole state, or only
-    /// the changes after the version `since`, a value of `Incremental::cursor`.
+    /// the changes after the version `since`, a value of `StateMachine::cursor`.
     ///
     /// # Errors
     ///
@@ -118,18 +118,18 @@ impl<M: StateMachine> State<M> {
         let mut out = SnapshotWriter::new(out, self.feature_level());
         out.older = self.cluster.older_state::<M>();
         match since {
-            Some(since) => (M::CAPABILITIES.save_changes)(&self.machine, since, &mut out),
+            Some(since) => self.machine.save_changes(since, &mut out),
             None => self.machine.save(&mut out),
         }
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
-        (M::CAPABILITIES.size_bytes)(&self.machine)
+        self.machine.size_bytes()
     }
 
     /// Whether a machine with its own storage contains the entry at `index` already.
     pub(crate) fn has_stored(&self, index: Index) -> bool {
-        (M::CAPABILITIES.applied_index)(&self.machine).is_some_and(|stored| stored >= index)
+        self.machine.applied_index().is_some_and(|stored| stored >= index)
     }
 }
 
@@ -174,15 +174,14 @@ impl<M: StateMachine> Slot<M> {
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         match self {
             Slot::Present(state) => {
-                (M::CAPABILITIES.snapshot_bytes)(&state.machine)
-                    + (M::CAPABILITIES.new_files_bytes)(&state.machine)
+                state.machine.snapshot_bytes() + state.machine.new_files_bytes()
             }
             Slot::Lent { snapshot_bytes, .. } => *snapshot_bytes,
         }
     }
 
     pub(crate) fn unsaved_bytes(&self) -> u64 {
-        self.machine().map_or(0, M::CAPABILITIES.unsaved_bytes)
+        self.machine().map_or(0, M::unsaved_bytes)
     }
 
     /// Returns a state for a worker thread: a copy if the machine implements `fork`, otherwise the

@@ -4,8 +4,7 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 
-use crate::machine::capability::{Incremental, Space};
-use crate::machine::{Capabilities, Codec, Context, SnapshotReader, SnapshotWriter, StateMachine};
+use crate::machine::{Codec, Context, SnapshotReader, SnapshotWriter, StateMachine};
 
 /// A state machine whose state is an append-only string.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -31,7 +30,6 @@ impl Codec for Append {
 impl StateMachine for Text {
     type Command = Append;
     type Output = ();
-    const CAPABILITIES: Capabilities<Self> = crate::capabilities!(Text: Incremental, Space);
 
     fn apply(&mut self, _: &mut Context<'_>, command: &Append) {
         self.0 += &command.0;
@@ -45,9 +43,7 @@ impl StateMachine for Text {
         self.0.clear();
         self.load_changes(input)
     }
-}
 
-impl Incremental for Text {
     fn cursor(&self) -> u128 {
         self.0.len() as u128
     }
@@ -67,9 +63,7 @@ impl Incremental for Text {
         self.0.truncate(u128::from_le_bytes(since) as usize);
         input.read_to_string(&mut self.0).map(drop)
     }
-}
 
-impl Space for Text {
     fn size_bytes(&self) -> u64 {
         self.0.len() as u64
     }

@@ -45,9 +45,9 @@ pub use tenure_raft as raft;
 pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
-    Capabilities, ChangeFailure, ChangeRefusal, Codec, Context, EarlyCommit, Failure, FeatureLevel,
-    FileId, FileInfo, Lag, OptionNames, ReplicaStatus, SessionId, SharedFile, SnapshotFiles,
-    SnapshotReader, SnapshotWriter, StateMachine, capabilities, capability, opaque_paths,
+    ChangeFailure, ChangeRefusal, Codec, Context, EarlyCommit, Failure, FeatureLevel, Lag,
+    OptionNames, ReplicaStatus, SessionId, Sessions, SnapshotReader, SnapshotWriter, StateMachine,
+    opaque_paths,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};

@@ -111,7 +111,7 @@ pub struct Options {
     /// The maximum number of [read replicas](crate::Member::add_read_replica); 8 by default.
     pub max_read_replicas: usize,
     /// The storage quota, in bytes; none by default. Commands that need space are rejected while
-    /// [`Space::size_bytes`](crate::capability::Space::size_bytes) exceeds the quota.
+    /// `StateMachine::size_bytes` exceeds the quota.
     pub quota_bytes: Option<u64>,
     /// The number of entries between two snapshots; 10,000 by default. Each member deviates from it
     /// by up to an eighth, so that the members do not take their snapshots at the same time.
@@ -123,14 +123,14 @@ pub struct Options {
     /// `tenure-backup`) has uploaded it; 0 by default. Beyond this limit, or on a full disk, the
     /// log is compacted anyway, and the backup has a gap.
     pub max_unarchived_bytes: u64,
-    /// A snapshot is taken early when it would free this many [bytes of
-    /// memory](crate::capability::Files::unsaved_bytes) by moving data to files; 32 MiB by default.
+    /// A snapshot is taken early when it would free this many bytes of
+    /// memory by moving data to files; 32 MiB by default.
     pub max_unsaved_bytes: u64,
     /// The size to which the log's segment files grow, in bytes; 24 MiB by default. Disk space for
     /// two segments is reserved from the start.
     pub log_segment_bytes: u64,
     /// The disk space that is reserved for the next snapshot, in bytes, in addition to the amount
-    /// that [`Space`](crate::capability::Space) requests; 16 MiB by default.
+    /// that `Space` requests; 16 MiB by default.
     pub disk_reserve_bytes: u64,
     /// The time between two scrubs; 6 hours by default, and zero disables scrubbing. A scrub
     /// verifies the files of the newest snapshot at up to 20 MiB/s. The first scrub begins ten

@@ -56,7 +56,7 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
     ///
     /// The method retries through elections and timeouts for as long as there is no quorum; use
     /// `tokio::time::timeout` to set a deadline. It compiles only for a state machine that [has
-    /// sessions](crate::Capabilities::with_sessions).
+    /// sessions](StateMachine::SESSIONS).
     ///
     /// ```
     /// # use tenure_runtime::{Member, StateMachine};
@@ -81,10 +81,7 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
         command: M::Command,
     ) -> Result<M::Output, SessionError> {
         const {
-            assert!(
-                M::CAPABILITIES.has_sessions(),
-                "StateMachine::CAPABILITIES needs `with_sessions()`"
-            );
+            assert!(M::SESSIONS.is_enabled(), "StateMachine::SESSIONS must be `Sessions::ENABLED`");
         }
         let conditions = Conditions { session: Some((session, sequence)), term: None };
         loop {

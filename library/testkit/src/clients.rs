@@ -213,11 +213,8 @@ impl<Old: Testable, New: Testable> Application for Clients<'_, Old, New> {
         let id = process.replica.node().id();
         let floor = self.checker.acknowledged;
         let is_at_old = process.front_end.is_old;
-        let has_sessions = if is_at_old {
-            Old::CAPABILITIES.has_sessions()
-        } else {
-            New::CAPABILITIES.has_sessions()
-        };
+        let has_sessions =
+            if is_at_old { Old::SESSIONS.is_enabled() } else { New::SESSIONS.is_enabled() };
         let has_session = has_sessions && random.below(2) == 0;
         let is_retry = has_session && !self.session_commands.is_empty() && random.below(2) == 0;
         // Clients of the old release also send commands to members of the new release.

@@ -1,4 +1,4 @@
-//! [`Kv`], which implements [`StateMachine`] and its optional capabilities for the store.
+//! [`Kv`], which implements [`StateMachine`] for the store.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -7,11 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, Term};
-use tenure_replica::capability::{ClusterHooks, Files, Incremental, Repair, SlowCommands, Space};
 use tenure_replica::takeover::Digest;
 use tenure_replica::{
-    Capabilities, ClusterEvent, Context, SnapshotFiles, SnapshotReader, SnapshotWriter,
-    StateMachine,
+    ClusterEvent, Context, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
 };
 use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::znodes::TreeCommand;
@@ -269,9 +267,7 @@ impl Kv {
 impl StateMachine for Kv {
     type Command = Proposal;
     type Output = Written;
-    const CAPABILITIES: Capabilities<Self> = tenure_replica::capabilities!(
-        Kv: SlowCommands, Incremental, Files, Repair, Space, ClusterHooks
-    );
+    const STOPS_ON_DISAGREEMENT: bool = false;
 
     fn apply(&mut self, context: &mut Context<'_>, Proposal(command): &Proposal) -> Written {
         let execute = |kv: &mut Kv, index, is_awaited| {
@@ -323,9 +319,7 @@ impl StateMachine for Kv {
             Command::Leases(LeaseCommand::Expire { ids: self.store.expired_leases(now.0) })
         }))
     }
-}
 
-impl SlowCommands for Kv {
     fn is_slow(&self, Proposal(command): &Proposal) -> bool {
         self.store.is_heavy(command, self.max_inline_keys)
     }
@@ -344,9 +338,7 @@ impl SlowCommands for Kv {
             io::Error::other(UnreadableValue(error))
         })
     }
-}
 
-impl Incremental for Kv {
     fn cursor(&self) -> u128 {
         self.store.cursor().into()
     }
@@ -372,9 +364,7 @@ impl Incremental for Kv {
     fn forget_changes(&mut self, through: u128) {
         self.store.forget_deletions(Cursor::from_bits(through));
     }
-}
 
-impl Files for Kv {
     fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
         self.storage.save(&mut self.store, files)
     }
@@ -402,9 +392,7 @@ impl Files for Kv {
     fn needs_snapshot(&self) -> bool {
         self.storage.needs_snapshot(&self.store)
     }
-}
 
-impl Repair for Kv {
     fn repair_request(&self, attempt: u64) -> Option<Bytes> {
         values::request(&self.storage, attempt)
     }
@@ -416,9 +404,7 @@ impl Repair for Kv {
     fn repair(&mut self, response: &Bytes) -> bool {
         values::repair(&mut self.storage, &mut self.store, response)
     }
-}
 
-impl Space for Kv {
     fn size_bytes(&self) -> u64 {
         self.store.size_bytes()
     }
@@ -434,9 +420,7 @@ impl Space for Kv {
     fn without_space(Proposal(command): &Proposal) -> Option<Proposal> {
         command.without_space().map(Proposal)
     }
-}
 
-impl ClusterHooks for Kv {
     /// Applies an entry that has no command: a no-op, the removal of members, or the result of a
     /// state hash comparison.
     ///

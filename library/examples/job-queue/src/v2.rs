@@ -7,7 +7,7 @@ mod service;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tenure_runtime::{Capabilities, ClusterTime, Context, StateMachine};
+use tenure_runtime::{ClusterTime, Context, Sessions, StateMachine};
 
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub struct Queue {
@@ -46,7 +46,7 @@ impl StateMachine for Queue {
     /// The id and content of the job that was enqueued, claimed or acknowledged, if any.
     type Output = Option<(u64, Job)>;
     const FEATURE_LEVEL: u8 = 2;
-    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_sessions();
+    const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED;
 
     fn apply(&mut self, context: &mut Context, command: &Command) -> Self::Output {
         let id = context.index.0;

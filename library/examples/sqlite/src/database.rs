@@ -10,8 +10,7 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Error, ErrorCode, MAIN_DB, OpenFlags};
 use tempfile::NamedTempFile;
-use tenure_runtime::capability::{OwnStorage, SlowCommands};
-use tenure_runtime::{Capabilities, Context, Index, SnapshotReader, SnapshotWriter, StateMachine};
+use tenure_runtime::{Context, Index, SnapshotReader, SnapshotWriter, StateMachine};
 
 /// The SQL functions that are disabled, because their results would differ between members, or
 /// before and after a restart.
@@ -79,8 +78,6 @@ impl Database {
 impl StateMachine for Database {
     type Command = String;
     type Output = Result<(), String>;
-    const CAPABILITIES: Capabilities<Self> =
-        tenure_runtime::capabilities!(Database: SlowCommands, OwnStorage);
 
     fn apply(&mut self, context: &mut Context, sql: &String) -> Result<(), String> {
         // The other members have applied the command, so this member must stop rather than skip it.
@@ -112,17 +109,13 @@ impl StateMachine for Database {
         self.applied = restore().map_err(io::Error::other)?;
         Ok(())
     }
-}
 
-impl SlowCommands for Database {
     fn is_slow(&self, _: &String) -> bool {
         true
     }
-}
 
-impl OwnStorage for Database {
-    fn applied_index(&self) -> Index {
-        self.applied
+    fn applied_index(&self) -> Option<Index> {
+        Some(self.applied)
     }
 }
 

@@ -89,7 +89,7 @@ pub enum CheckpointDone {
     Taken {
         /// The checkpoint's metadata: its last entry, time and configuration.
         snapshot: Snapshot,
-        /// The version of the state (`Incremental::cursor`, such as a revision) that the
+        /// The version of the state (`StateMachine::cursor`, such as a revision) that the
         /// checkpoint's first segment file contains. Later incremental checkpoints contain only
         /// changes after this version.
         base_cursor: u128,

@@ -19,7 +19,7 @@ use bytes::{Buf, BufMut};
 use tenure_disk::{DiskFile, read_exact_at};
 use tenure_raft::Index;
 
-use crate::machine::sessions::Sessions;
+use crate::machine::sessions::SessionTable;
 use crate::machine::{SnapshotReader, StateMachine};
 use crate::membership::cluster_state::ClusterState;
 use crate::state::State;
@@ -32,10 +32,10 @@ const MAX_PAYLOAD_BYTES: usize = 256 << 10;
 pub(crate) struct Header {
     pub(crate) applied_index: Index,
     pub(crate) cursor: u128,
-    /// The version of the state (`Incremental::cursor`, such as a revision) after which the saved
+    /// The version of the state (`StateMachine::cursor`, such as a revision) after which the saved
     /// changes begin; `None` if a whole state was saved.
     pub(crate) since: Option<u128>,
-    /// The value of [`OwnStorage::applied_index`](crate::capability::OwnStorage::applied_index)
+    /// The value of `StateMachine::applied_index`
     /// when the state was saved; equal to `applied_index` for a machine without its own storage.
     stored_index: Index,
     pub(crate) cluster: ClusterState,
@@ -53,7 +53,7 @@ pub(crate) enum PartError {
 }
 
 /// Encodes `state` as a header and a snapshot in checksummed blocks, and passes each block to
-/// `sink`. With `since`, only the changes after that `Incremental::cursor` are saved.
+/// `sink`. With `since`, only the changes after that `StateMachine::cursor` are saved.
 pub(crate) fn save<M: StateMachine>(
     state: &State<M>,
     since: Option<u128>,
@@ -61,12 +61,10 @@ pub(crate) fn save<M: StateMachine>(
 ) -> Result<(), PartError> {
     let mut writer = BlockWriter { sink, block: vec![0; HEAD_BYTES], crc: 0, error: None };
     writer.block.put_u64_le(state.applied_index.0);
-    writer.block.put_u128_le((M::CAPABILITIES.cursor)(&state.machine));
+    writer.block.put_u128_le(state.machine.cursor());
     writer.block.put_u8(since.is_none().into());
     writer.block.put_u128_le(since.unwrap_or(0));
-    writer.block.put_u64_le(
-        (M::CAPABILITIES.applied_index)(&state.machine).unwrap_or(state.applied_index).0,
-    );
+    writer.block.put_u64_le(state.machine.applied_index().unwrap_or(state.applied_index).0);
     state.cluster.encode(&mut writer.block);
     let has_sessions = !state.sessions.is_empty();
     writer.block.extend(has_sessions.then_some(1));
@@ -157,7 +155,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
     }
 
     /// Verifies the checksums of all saved snapshots (parts) in the file. Returns the
-    /// `Incremental::cursor` after which the changes of the first part begin (`None` for a whole
+    /// `StateMachine::cursor` after which the changes of the first part begin (`None` for a whole
     /// state), and the header of the last part.
     pub(crate) fn verify(&mut self) -> Result<(Option<u128>, Header), PartError> {
         let mut last = self.begin_part()?;
@@ -179,7 +177,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let is_new = since.is_none() || applied_index > state.applied_index;
             let is_needed = is_new && !state.has_stored(stored_index);
             let sessions =
-                if has_sessions { Sessions::load(self) } else { Ok(Sessions::default()) };
+                if has_sessions { SessionTable::load(self) } else { Ok(SessionTable::default()) };
             if is_new {
                 // Set before the machine loads, because the feature level may explain a failure.
                 state.cluster = cluster;
@@ -187,8 +185,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let mut input = SnapshotReader::new(self, state.feature_level());
             let loaded = sessions.and_then(|sessions| match since {
                 _ if !is_needed => Ok(sessions),
-                Some(_) => (M::CAPABILITIES.load_changes)(&mut state.machine, &mut input)
-                    .map(|()| sessions),
+                Some(_) => state.machine.load_changes(&mut input).map(|()| sessions),
                 None => state.machine.load(&mut input).map(|()| sessions),
             });
             let unread_bytes = self.end_part()?;

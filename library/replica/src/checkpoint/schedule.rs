@@ -24,7 +24,7 @@ pub(crate) struct ScheduleInputs {
     /// because that frees space.
     pub(crate) is_short: bool,
     /// The memory that a checkpoint would free: see
-    /// [`Files::unsaved_bytes`](crate::capability::Files::unsaved_bytes).
+    /// `StateMachine::unsaved_bytes`.
     pub(crate) unsaved_bytes: u64,
     pub(crate) now: Time,
 }

@@ -16,7 +16,7 @@
 use tenure_raft::EntryId;
 
 use crate::checkpoint::files::{FileName, ListedFile};
-use crate::machine::{Capabilities, StateMachine};
+use crate::machine::StateMachine;
 
 /// The maximum number of segment files in a checkpoint. Merging normally keeps the number lower.
 /// But a merged segment is written from memory, which is impossible once the state machine no
@@ -38,7 +38,7 @@ pub(crate) struct Segment {
     /// it.
     pub(crate) last_included: EntryId,
     /// The version of the state at `last_included`, such as a revision: the state machine's
-    /// [cursor](crate::capability::Incremental::cursor).
+    /// cursor.
     pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,
@@ -63,17 +63,16 @@ pub(crate) fn kept_segments<M: StateMachine>(
     max_dead_bytes: u64,
 ) -> usize {
     let Some(last) = segments.last() else { return 0 };
-    let Capabilities { can_save_changes, changes_bytes, snapshot_bytes, .. } = M::CAPABILITIES;
-    if segments.len() == MAX_SEGMENTS || !can_save_changes(state, last.cursor) {
+    if segments.len() == MAX_SEGMENTS || !state.can_save_changes(last.cursor) {
         return 0;
     }
-    let mut written_bytes = changes_bytes(state, last.cursor);
+    let mut written_bytes = state.changes_bytes(last.cursor);
     let mut kept = segments.len();
     let mut later_bytes = written_bytes;
     // The first segment holds the complete older state: it is replaced only when everything is
     // written again.
     for at in
-        (1..segments.len()).rev().take_while(|&at| can_save_changes(state, segments[at - 1].cursor))
+        (1..segments.len()).rev().take_while(|&at| state.can_save_changes(segments[at - 1].cursor))
     {
         let len_bytes = segments[at].len_bytes;
         let is_eager = len_bytes < LARGE_BYTES || at >= MANY_SEGMENTS;
@@ -86,7 +85,7 @@ pub(crate) fn kept_segments<M: StateMachine>(
     }
     let kept_bytes: u64 = segments[..kept].iter().map(|segment| segment.len_bytes).sum();
     let live_bytes =
-        Some(snapshot_bytes(state)).filter(|&bytes| bytes > 0).unwrap_or(segments[0].len_bytes);
+        Some(state.snapshot_bytes()).filter(|&bytes| bytes > 0).unwrap_or(segments[0].len_bytes);
     let max_bytes = (2 * live_bytes).saturating_add(max_dead_bytes);
     if kept_bytes + written_bytes > max_bytes { 0 } else { kept }
 }

@@ -272,7 +272,7 @@ impl<D: Disk> CheckpointWorker<D> {
             CheckpointJob::Scrub => Ok(self.scrub()),
             CheckpointJob::ServeRepair { to, request, state } => Ok(CheckpointDone::RepairServed {
                 to: *to,
-                response: (M::CAPABILITIES.serve_repair)(&state.machine, request),
+                response: state.machine.serve_repair(request),
             }),
         }
     }
@@ -316,7 +316,7 @@ impl<D: Disk> CheckpointWorker<D> {
         file.sync().map_err(fault("sync", path))?;
         segments.push(Segment {
             last_included: snapshot.last_included,
-            cursor: (M::CAPABILITIES.cursor)(&state.machine),
+            cursor: state.machine.cursor(),
             len_bytes,
             crc,
         });
@@ -339,7 +339,7 @@ impl<D: Disk> CheckpointWorker<D> {
             holds_obsolete_files: self.holds_obsolete_files(),
             position: state.position(),
             is_complete: !files.iter().any(|file| file.is_withheld)
-                && (M::CAPABILITIES.repair_request)(&state.machine, 0).is_none(),
+                && state.machine.repair_request(0).is_none(),
         })
     }
 

@@ -35,7 +35,7 @@ pub struct FileInfo {
     /// Whether a read of the file has failed, or its checksum was wrong.
     ///
     /// A damaged file cannot be sent to other members, and should be replaced. If the machine keeps
-    /// it while no voter can serve the [repair request](crate::capability::Repair::repair_request),
+    /// it while no voter can serve the repair request,
     /// snapshots are sent without the file.
     pub is_damaged: bool,
 }
@@ -64,7 +64,7 @@ pub trait SnapshotFiles {
     /// Creates a file with the contents that `write` produces, and returns its id.
     ///
     /// The file must contain no data newer than `cursor`, because it is not sent to a follower
-    /// whose snapshot has reached that [cursor](crate::capability::Incremental::cursor).
+    /// whose snapshot has reached that cursor.
     fn create(
         &mut self,
         cursor: u128,

@@ -1,6 +1,5 @@
 //! The interface between a replica and the state machine that it replicates (paper §2).
 
-pub mod capability;
 mod codec;
 mod context;
 mod files;
@@ -20,8 +19,8 @@ pub(crate) use self::context::Effects;
 pub use self::context::{ClusterEvent, Context, Garbage, Notice, StateReplaced};
 pub use self::files::{FileId, FileInfo, SnapshotFiles};
 pub use self::schema::Shape;
-pub use self::sessions::SessionId;
+pub use self::sessions::{SessionId, Sessions};
 pub use self::snapshot::{SnapshotReader, SnapshotWriter};
-pub use self::state_machine::{Capabilities, Digest, StateMachine};
+pub use self::state_machine::{Digest, StateMachine};
 #[cfg(feature = "serde")]
 pub use self::with_serde::{load_state, load_with_serde, save_state, save_with_serde};

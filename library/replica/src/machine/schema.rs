@@ -87,7 +87,7 @@ impl Schema {
         is_higher_level: bool,
     ) -> Result<(), String> {
         match (older.has_sessions, self.has_sessions) {
-            (true, false) => return Err("sessions were removed from CAPABILITIES".to_owned()),
+            (true, false) => return Err("sessions were removed".to_owned()),
             (false, true) if !is_higher_level => {
                 return Err("sessions are new: raise FEATURE_LEVEL".to_owned());
             }

@@ -18,9 +18,37 @@ use std::str::FromStr;
 use bytes::Bytes;
 use tenure_raft::Index;
 
+use super::codec::Codec;
+
 /// The maximum number of sessions. Beyond it, the least recently used session expires.
 const MAX_SESSIONS: usize = 1 << 16;
 const NO_OUTPUT: u64 = u64::MAX;
+
+/// The choice of whether a state machine with the output type `O` has client sessions: see
+/// [`StateMachine::SESSIONS`](crate::StateMachine::SESSIONS).
+pub struct Sessions<O>(pub(crate) Option<OutputCodec<O>>);
+
+/// The functions that encode and decode the outputs which sessions store.
+pub(crate) struct OutputCodec<O> {
+    pub(crate) encode: fn(&O, &mut Vec<u8>) -> io::Result<()>,
+    pub(crate) decode: fn(&Bytes) -> io::Result<O>,
+}
+
+impl<O> Sessions<O> {
+    /// No sessions.
+    pub const DISABLED: Self = Sessions(None);
+
+    /// Whether the state machine has sessions.
+    pub const fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl<O: Codec> Sessions<O> {
+    /// Sessions, each of which stores the encoded output of its last command.
+    pub const ENABLED: Self =
+        Sessions(Some(OutputCodec { encode: O::encode, decode: O::decode_output }));
+}
 
 /// The id of a client session, valid on every member. The high 64 bits are the log index at which
 /// the session was opened, and the low 64 bits are random.
@@ -71,7 +99,7 @@ impl<'de> serde::Deserialize<'de> for SessionId {
 
 /// The session table: the sequence number and output of the last command of each session.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Sessions {
+pub(crate) struct SessionTable {
     by_id: BTreeMap<SessionId, Session>,
     /// The session ids by the index of their last command, for evicting the least recently used
     /// session.
@@ -100,7 +128,7 @@ pub(crate) enum Seen<'a> {
     Expired,
 }
 
-impl Sessions {
+impl SessionTable {
     pub(crate) fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
@@ -153,12 +181,13 @@ impl Sessions {
         Ok(())
     }
 
-    pub(crate) fn load(input: &mut dyn Read) -> io::Result<Sessions> {
+    pub(crate) fn load(input: &mut dyn Read) -> io::Result<SessionTable> {
         fn number(input: &mut dyn Read) -> io::Result<u64> {
             let mut bytes = [0; 8];
             input.read_exact(&mut bytes).map(|()| u64::from_le_bytes(bytes))
         }
-        let mut sessions = Sessions { expired_below: number(input)?, ..Sessions::default() };
+        let mut sessions =
+            SessionTable { expired_below: number(input)?, ..SessionTable::default() };
         for _ in 0..number(input)? {
             let random = number(input)?;
             let opened_at = number(input)?;
@@ -186,7 +215,7 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_session_expires_and_is_not_taken_for_a_new_one() {
-        let mut sessions = Sessions::default();
+        let mut sessions = SessionTable::default();
         let limit = MAX_SESSIONS as u64;
         let id = |opened_at| SessionId::new(Index(opened_at), 7);
         let output = Bytes::from_static(b"output");
@@ -212,6 +241,6 @@ mod tests {
         assert_eq!([seen(limit + 8, 0), seen(limit + 9, 0)], [Seen::New, Seen::Expired]);
         let mut bytes = Vec::new();
         sessions.save(&mut bytes).expect("it is saved");
-        assert!(Sessions::load(&mut &bytes[..]).expect("it is loaded") == sessions);
+        assert!(SessionTable::load(&mut &bytes[..]).expect("it is loaded") == sessions);
     }
 }

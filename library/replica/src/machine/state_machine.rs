@@ -1,14 +1,16 @@
-//! The trait that an application implements.
+//! The trait that an application implements. Only Tenure's own server implements its hidden items,
+//! which may change in any release.
 
 use std::io;
 
 use bytes::Bytes;
-use tenure_raft::{ClusterTime, Index};
+use tenure_raft::{ClusterTime, Index, Term};
 
 use super::codec::Codec;
 use super::context::{ClusterEvent, Context};
 use super::files::SnapshotFiles;
 use super::schema::Shape;
+use super::sessions::Sessions;
 use super::snapshot::{SnapshotReader, SnapshotWriter};
 
 /// A deterministic state machine. Every member applies the same commands in the same order, so all
@@ -16,8 +18,7 @@ use super::snapshot::{SnapshotReader, SnapshotWriter};
 ///
 /// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and
 /// [`load`](Self::load). The macro `serde_snapshots!` generates the last two. The defaults of the
-/// other methods suit a small state in memory. For larger states, see
-/// [`CAPABILITIES`](Self::CAPABILITIES).
+/// other methods suit a small state in memory.
 ///
 /// The methods may block, but not through tokio: they are called within a runtime, where `block_on`
 /// and `blocking_send` panic.
@@ -26,7 +27,7 @@ pub trait StateMachine: Send + Sized + 'static {
     /// A request to change the state, as stored in the log.
     type Command: Codec + Send;
     /// The result of a command, which is returned only to the proposer. A
-    /// [session](Capabilities::with_sessions) also stores the output of its last command.
+    /// [session](Self::SESSIONS) also stores the output of its last command.
     type Output: Send;
 
     /// The highest feature level that this release implements, from 1. Raise it in every release
@@ -53,9 +54,9 @@ pub trait StateMachine: Send + Sized + 'static {
     /// use `command_level` and [`SnapshotWriter::feature_level`] to stay compatible.
     const FEATURE_LEVEL: u8 = 1;
 
-    /// The optional traits that this type implements, and whether it has sessions.
-    /// List the traits with [`capabilities!`](crate::capabilities).
-    const CAPABILITIES: Capabilities<Self> = Capabilities::new();
+    /// Whether the machine has client sessions, in which a command can be retried without being
+    /// applied twice (thesis §6.3). Proposals outside a session are not affected.
+    const SESSIONS: Sessions<Self::Output> = Sessions::DISABLED;
 
     /// Applies a committed command.
     ///
@@ -159,113 +160,220 @@ pub trait StateMachine: Send + Sized + 'static {
     fn state_shape() -> Shape {
         Shape::default()
     }
-}
 
-/// The optional capabilities that a state machine has in addition to [`StateMachine`]: see
-/// [`capability`](crate::capability).
-// Each function pointer is a method of an optional trait, or a default for a machine without that
-// trait. The struct is used as a constant, so the calls are resolved at compile time.
-pub struct Capabilities<M: StateMachine> {
-    pub(crate) outputs: Option<OutputCodec<M::Output>>,
-    pub(crate) is_slow: fn(&M, &M::Command) -> bool,
-    pub(crate) try_apply: TryApply<M, M::Command, M::Output>,
-    pub(crate) applied_index: fn(&M) -> Option<Index>,
-    pub(crate) cursor: fn(&M) -> u128,
-    pub(crate) can_save_changes: fn(&M, u128) -> bool,
-    pub(crate) changes_bytes: fn(&M, u128) -> u64,
-    pub(crate) save_changes: fn(&M, u128, &mut SnapshotWriter<'_>) -> io::Result<()>,
-    pub(crate) load_changes: fn(&mut M, &mut SnapshotReader<'_>) -> io::Result<()>,
-    pub(crate) forget_changes: fn(&mut M, u128),
-    pub(crate) save_files: fn(&mut M, &mut dyn SnapshotFiles) -> io::Result<()>,
-    pub(crate) open_files: fn(&mut M, &dyn SnapshotFiles) -> io::Result<()>,
-    pub(crate) adopt_files: fn(&mut M, &M),
-    pub(crate) unsaved_bytes: fn(&M) -> u64,
-    pub(crate) new_files_bytes: fn(&M) -> u64,
-    pub(crate) needs_snapshot: fn(&M) -> bool,
-    pub(crate) repair_request: fn(&M, u64) -> Option<Bytes>,
-    pub(crate) serve_repair: fn(&M, &Bytes) -> Option<Bytes>,
-    pub(crate) repair: fn(&mut M, &Bytes) -> bool,
-    pub(crate) size_bytes: fn(&M) -> u64,
-    pub(crate) snapshot_bytes: fn(&M) -> u64,
-    pub(crate) needs_space: fn(&M::Command) -> bool,
-    pub(crate) without_space: fn(&M::Command) -> Option<M::Command>,
-    pub(crate) advance: fn(&mut M, &mut Context<'_>, ClusterEvent<'_>),
-    pub(crate) on_forced: fn(&mut M, tenure_raft::Term),
-    pub(crate) is_valid: fn(&M::Command) -> bool,
-    pub(crate) digest: fn(&M) -> Digest,
-    pub(crate) leader_command: fn(&M, Option<u64>) -> Option<M::Command>,
-    pub(crate) may_change_members: fn(&M, Option<&[u8]>) -> bool,
-    pub(crate) stops_on_disagreement: bool,
-}
+    // ---- Slow commands --------------------------------------------------------------------------
 
-type TryApply<M, C, O> = fn(&mut M, &mut Context<'_>, &C) -> io::Result<O>;
-
-/// The functions that encode and decode the outputs which sessions store.
-pub(crate) struct OutputCodec<O> {
-    pub(crate) encode: fn(&O, &mut Vec<u8>) -> io::Result<()>,
-    pub(crate) decode: fn(&Bytes) -> io::Result<O>,
-}
-
-impl<M: StateMachine> Capabilities<M> {
-    /// Creates a value with no optional capabilities.
-    #[expect(clippy::new_without_default, reason = "it is needed in a constant")]
-    pub const fn new() -> Self {
-        Capabilities {
-            outputs: None,
-            is_slow: |_, _| false,
-            try_apply: |machine, context, command| Ok(machine.apply(context, command)),
-            applied_index: |_| None,
-            cursor: |_| 0,
-            can_save_changes: |_, _| false,
-            changes_bytes: |_, _| 0,
-            save_changes: |_, _, _| unreachable!("it cannot save changes"),
-            load_changes: |_, _| {
-                Err(io::Error::other("the snapshot is incremental, and the state machine is not"))
-            },
-            forget_changes: |_, _| (),
-            save_files: |_, _| Ok(()),
-            open_files: |_, _| Ok(()),
-            adopt_files: |_, _| (),
-            unsaved_bytes: |_| 0,
-            new_files_bytes: |_| 0,
-            needs_snapshot: |_| false,
-            repair_request: |_, _| None,
-            serve_repair: |_, _| None,
-            repair: |_, _| false,
-            size_bytes: |_| 0,
-            snapshot_bytes: |_| 0,
-            needs_space: |_| true,
-            without_space: |_| None,
-            advance: |_, _, _| (),
-            on_forced: |_, _| (),
-            is_valid: |_| true,
-            digest: |machine| {
-                let hash = machine.state_hash().unwrap_or(0);
-                Digest { hash, data_hash: hash, rank: 0 }
-            },
-            leader_command: |_, _| None,
-            may_change_members: |_, _| true,
-            stops_on_disagreement: true,
-        }
+    /// Whether a command may take more than about a millisecond. Such a command, and the commands
+    /// queued after it, are applied on a background thread, so that heartbeats are not delayed.
+    fn is_slow(&self, command: &Self::Command) -> bool {
+        false
     }
 
-    /// Adds client sessions, in which a command can be retried without being applied twice (thesis
-    /// §6.3). Each session stores its last output, so outputs must be encodable. Proposals outside
-    /// a session are not affected.
-    #[must_use]
-    pub const fn with_sessions(self) -> Self
-    where
-        M::Output: Codec,
-    {
-        Capabilities {
-            outputs: Some(OutputCodec { encode: Codec::encode, decode: Codec::decode_output }),
-            ..self
-        }
+    /// Applies a command on the background thread, in place of [`StateMachine::apply`].
+    ///
+    /// # Errors
+    ///
+    /// If a read fails, the method must return the error and leave the state unchanged. Apply then
+    /// pauses while Raft continues, until a retry succeeds or the leader has sent a snapshot that
+    /// covers the command.
+    fn try_apply(
+        &mut self,
+        context: &mut Context<'_>,
+        command: &Self::Command,
+    ) -> io::Result<Self::Output> {
+        Ok(self.apply(context, command))
     }
 
-    /// Whether the state machine [has client sessions](Self::with_sessions).
-    pub const fn has_sessions(&self) -> bool {
-        self.outputs.is_some()
+    /// The index of the last command that the machine's own storage contains, if it has storage.
+    fn applied_index(&self) -> Option<Index> {
+        None
+    }
+
+    // ---- Unstable: incremental snapshots --------------------------------------------------------
+
+    /// The current version of the state, such as a revision or the index of the last command. This
+    /// cursor must never decrease, and must be the same on all members after the same entry. Its
+    /// 128 bits have room for two counters.
+    #[doc(hidden)]
+    fn cursor(&self) -> u128 {
+        0
+    }
+
+    /// Writes the changes made after the version `since`, an earlier value of `cursor`. An error
+    /// stops the member.
+    #[doc(hidden)]
+    fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Applies the changes that [`save_changes`](Self::save_changes) wrote. The state is at that
+    /// call's version `since` or later, so it may already contain some of the changes. An error
+    /// stops the member.
+    #[doc(hidden)]
+    fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
+        Err(io::Error::other("the snapshot is incremental, and the state machine is not"))
+    }
+
+    /// Whether the changes after `since` are known, including deletions. If not, the whole state is
+    /// saved.
+    #[doc(hidden)]
+    fn can_save_changes(&self, since: u128) -> bool {
+        false
+    }
+
+    /// Estimates the number of bytes that [`save_changes`](Self::save_changes) would write. The
+    /// estimate determines when incremental snapshots are merged.
+    #[doc(hidden)]
+    fn changes_bytes(&self, since: u128) -> u64 {
+        0
+    }
+
+    /// Lets the machine stop tracking the changes up to the version `through`, a value of `cursor`.
+    /// They will not be requested again. This must not affect outputs or the state hash.
+    #[doc(hidden)]
+    fn forget_changes(&mut self, through: u128) {}
+
+    // ---- Unstable: immutable files that snapshots share -----------------------------------------
+
+    /// Creates and removes files, on the background thread, before a snapshot is saved. `files` are
+    /// those of the previous snapshot. The snapshot may still fail, so the machine must not rely on
+    /// a new file before [`open_files`](Self::open_files).
+    #[doc(hidden)]
+    fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Switches the machine to the given files. Called on the background thread when a snapshot has
+    /// become durable, and before a snapshot is loaded. An error stops the member.
+    #[doc(hidden)]
+    fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Switches this machine to the files of a new snapshot. `saved` is the copy of this machine
+    /// (from `fork`) that has written the snapshot and opened its files. This machine may have
+    /// applied more commands since the copy was made.
+    #[doc(hidden)]
+    fn adopt_files(&mut self, saved: &Self) {}
+
+    /// The memory that the next snapshot would free by moving data to files, in bytes. A snapshot
+    /// is taken when this reaches the option `max_unsaved_bytes`.
+    #[doc(hidden)]
+    fn unsaved_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Estimates the number of bytes that the next [`save_files`](Self::save_files) writes. The
+    /// member reserves that much disk space.
+    #[doc(hidden)]
+    fn new_files_bytes(&self) -> u64 {
+        self.unsaved_bytes()
+    }
+
+    /// Whether a snapshot should be taken even if the cluster is idle, because
+    /// [`save_files`](Self::save_files) has work to do, such as reclaiming space. Called often.
+    #[doc(hidden)]
+    fn needs_snapshot(&self) -> bool {
+        false
+    }
+
+    // ---- Unstable: repairs from other members ---------------------------------------------------
+
+    /// Returns a request for the data that is damaged on this member, or `None` if nothing is
+    /// damaged. Requests are sent to all other members until this returns `None`. Called often.
+    ///
+    /// `attempt` counts the requests. The machine can use it to vary them, so that data which no
+    /// member has does not block the repair of other data.
+    #[doc(hidden)]
+    fn repair_request(&self, attempt: u64) -> Option<Bytes> {
+        None
+    }
+
+    /// Returns the response to another member's request, or `None` if this member has none of the
+    /// data. Called on the background thread. Keep requests and responses to about a megabyte.
+    #[doc(hidden)]
+    fn serve_repair(&self, request: &Bytes) -> Option<Bytes> {
+        None
+    }
+
+    /// Repairs the state from a response, which may be late or duplicated. Returns whether anything
+    /// was repaired. This must not affect outputs or the state hash.
+    #[doc(hidden)]
+    fn repair(&mut self, response: &Bytes) -> bool {
+        false
+    }
+
+    // ---- Unstable: the quota and disk space -----------------------------------------------------
+
+    /// The approximate size of the state in bytes, which is compared with the option `quota_bytes`.
+    /// Called often.
+    #[doc(hidden)]
+    fn size_bytes(&self) -> u64 {
+        0
+    }
+
+    /// An upper estimate of the size of a whole snapshot, in bytes. The member reserves that much
+    /// disk space. Called often.
+    #[doc(hidden)]
+    fn snapshot_bytes(&self) -> u64 {
+        self.size_bytes()
+    }
+
+    /// Whether a command is rejected while no quorum has disk space. Return false for commands that
+    /// free space.
+    #[doc(hidden)]
+    fn needs_space(command: &Self::Command) -> bool {
+        true
+    }
+
+    /// Returns a substitute to propose for a command that would be rejected for lack of space, such
+    /// as a lookup of the result of an earlier attempt. With `None`, the command is rejected.
+    #[doc(hidden)]
+    fn without_space(command: &Self::Command) -> Option<Self::Command> {
+        None
+    }
+
+    // ---- Unstable: hooks for Tenure's own server ------------------------------------------------
+
+    /// Whether the members stop at a [`ClusterEvent::Disagreement`]. If not, `advance` handles it.
+    #[doc(hidden)]
+    const STOPS_ON_DISAGREEMENT: bool = true;
+
+    /// Applies an entry that has no command for the state machine. The method must be
+    /// deterministic.
+    #[doc(hidden)]
+    fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {}
+
+    /// Called when this member is forced to become the only member of its cluster, in `term`.
+    /// Writes that the other members had acknowledged may be lost.
+    #[doc(hidden)]
+    fn on_forced(&mut self, term: Term) {}
+
+    /// Whether a leader accepts a command that another member has forwarded.
+    #[doc(hidden)]
+    fn is_valid(command: &Self::Command) -> bool {
+        true
+    }
+
+    /// Returns the hashes of the state that the members compare in a migration from etcd, to choose
+    /// the state that the cluster continues with.
+    #[doc(hidden)]
+    fn digest(&self) -> Digest {
+        let hash = self.state_hash().unwrap_or(0);
+        Digest { hash, data_hash: hash, rank: 0 }
+    }
+
+    /// Returns a command that records the leader's quota in the state, if one is needed. A leader
+    /// proposes at most one such command in its term.
+    #[doc(hidden)]
+    fn leader_command(&self, quota_bytes: Option<u64>) -> Option<Self::Command> {
+        None
+    }
+
+    /// Whether the leader permits a membership change that was requested with these credentials.
+    #[doc(hidden)]
+    fn may_change_members(&self, credentials: Option<&[u8]>) -> bool {
+        true
     }
 }
 

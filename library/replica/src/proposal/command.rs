@@ -226,7 +226,7 @@ pub(crate) fn decode<M: StateMachine>(
     level: FeatureLevel,
 ) -> Result<(ProposalId, Body<M::Command>), CommandError> {
     let (id, conditions) = decode_header(bytes, level)?;
-    if conditions.session.is_some() && !M::CAPABILITIES.has_sessions() {
+    if conditions.session.is_some() && !M::SESSIONS.is_enabled() {
         return Err(CommandError::Undecodable("sessions are not enabled".to_owned()));
     }
     let body = match command_bytes(bytes) {

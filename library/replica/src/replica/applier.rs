@@ -34,7 +34,7 @@ pub(super) struct Applier {
     /// Whether the apply worker is running a job.
     is_running: bool,
     /// The last argument of
-    /// [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). The call is
+    /// `StateMachine::forget_changes`. The call is
     /// repeated on the copy of the state that returns from the apply worker.
     forgotten_through: u128,
     pause: Pause,
@@ -120,11 +120,11 @@ impl Applier {
     }
 
     /// Lets the state machine forget its record of the changes up to `through`, a value of
-    /// `Incremental::cursor`, because no later incremental snapshot begins before that position.
+    /// `StateMachine::cursor`, because no later incremental snapshot begins before that position.
     pub(super) fn forget_changes<M: StateMachine>(&mut self, slot: &mut Slot<M>, through: u128) {
         self.forgotten_through = through;
         if let Some(state) = slot.state_mut() {
-            (M::CAPABILITIES.forget_changes)(&mut state.machine, through);
+            state.machine.forget_changes(through);
         }
     }
 
@@ -148,7 +148,7 @@ impl Applier {
         };
         let decoded = apply::decode::<M>(&committed.entry, shared.options.feature_level)?;
         let is_slow = match &decoded {
-            Some((_, Body::Machine(command))) => (M::CAPABILITIES.is_slow)(machine, command),
+            Some((_, Body::Machine(command))) => machine.is_slow(command),
             // An upgrade is slow, because it saves and loads the whole state.
             Some((_, Body::Cluster(ClusterCommand::RaiseLevel { .. }))) => {
                 slot.cluster().older_state::<M>().is_some()

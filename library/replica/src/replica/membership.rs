@@ -369,7 +369,7 @@ fn advance<M: StateMachine>(
         max_read_replicas: shared.options.max_read_replicas,
     };
     let is_permitted = matches!(task.change, MemberChange::Publish { .. })
-        || (M::CAPABILITIES.may_change_members)(slot.machine()?, task.caller.as_deref());
+        || slot.machine()?.may_change_members(task.caller.as_deref());
     let next = match task.change.next_configuration(&view) {
         Ok(Some(_)) if !is_permitted => Err(ChangeRefusal::PermissionDenied),
         next => next,

@@ -30,7 +30,7 @@ pub struct ReplicaStatus {
     /// Whether this member leads, and lets its followers [commit early](crate::EarlyCommit).
     pub has_early_commit: bool,
     /// The approximate size of the state in bytes: see
-    /// [`Space::size_bytes`](crate::capability::Space::size_bytes).
+    /// `StateMachine::size_bytes`.
     pub state_bytes: u64,
     /// The quota on the size of the state, in bytes.
     pub quota_bytes: Option<u64>,
@@ -199,7 +199,7 @@ impl<M: StateMachine> Replica<M> {
         self.storage.needs_upkeep(&self.slot)
     }
 
-    /// Whether the state machine's [repair requests](crate::capability::Repair::repair_request)
+    /// Whether the state machine's repair requests
     /// have repaired nothing for several seconds.
     pub fn is_repair_overdue(&self) -> bool {
         self.integrity.is_repair_overdue()

@@ -117,10 +117,7 @@ pub(super) fn origin_of(cluster: &ClusterState) -> Option<NodeId> {
 /// Returns the report for the leader on the state that this member imported from etcd; `None` if
 /// the cluster has already chosen a state, or a worker has the state machine.
 fn own_report<M: StateMachine>(slot: &Slot<M>) -> Option<StateReport> {
-    Some(StateReport {
-        origin: origin_of(slot.cluster())?,
-        digest: (M::CAPABILITIES.digest)(slot.machine()?),
-    })
+    Some(StateReport { origin: origin_of(slot.cluster())?, digest: slot.machine()?.digest() })
 }
 
 impl Takeover {

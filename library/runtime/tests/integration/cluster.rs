@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
-use tenure_runtime::{Capabilities, Context, Member, Options, ProposeError, StateMachine};
+use tenure_runtime::{Context, Member, Options, ProposeError, Sessions, StateMachine};
 
 /// The timeout for anything that a test waits for. Only a failing test reaches it.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
@@ -15,7 +15,7 @@ pub(crate) struct Counter(pub(crate) u64);
 impl StateMachine for Counter {
     type Command = u64;
     type Output = u64;
-    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_sessions();
+    const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED;
 
     fn apply(&mut self, _: &mut Context, amount: &u64) -> u64 {
         self.0 += amount;

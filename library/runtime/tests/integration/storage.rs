@@ -4,10 +4,8 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
-use tenure_runtime::capability::{Incremental, OwnStorage, SlowCommands};
 use tenure_runtime::{
-    Capabilities, Context, Index, SnapshotReader, SnapshotWriter, StateMachine, load_with_serde,
-    save_with_serde,
+    Context, Index, SnapshotReader, SnapshotWriter, StateMachine, load_with_serde, save_with_serde,
 };
 
 use crate::cluster::{Cluster, eventually, in_time, propose, propose_until_compacted, read};
@@ -32,8 +30,6 @@ impl Stored {
 impl StateMachine for Stored {
     type Command = u64;
     type Output = u64;
-    const CAPABILITIES: Capabilities<Self> =
-        tenure_runtime::capabilities!(Stored: SlowCommands, OwnStorage);
 
     fn apply(&mut self, context: &mut Context, amount: &u64) -> u64 {
         let mut stored = self.0.stored.lock().unwrap();
@@ -49,9 +45,7 @@ impl StateMachine for Stored {
         *self.0.stored.lock().unwrap() = load_with_serde(input)?;
         Ok(())
     }
-}
 
-impl SlowCommands for Stored {
     fn is_slow(&self, _: &u64) -> bool {
         true
     }
@@ -63,11 +57,9 @@ impl SlowCommands for Stored {
         }
         Ok(self.apply(context, amount))
     }
-}
 
-impl OwnStorage for Stored {
-    fn applied_index(&self) -> Index {
-        Index(self.0.stored.lock().unwrap().0)
+    fn applied_index(&self) -> Option<Index> {
+        Some(Index(self.0.stored.lock().unwrap().0))
     }
 }
 
@@ -117,7 +109,6 @@ struct Journal {
 impl StateMachine for Journal {
     type Command = String;
     type Output = ();
-    const CAPABILITIES: Capabilities<Self> = tenure_runtime::capabilities!(Journal: Incremental);
 
     fn apply(&mut self, _: &mut Context, line: &String) {
         self.lines.push(line.clone());
@@ -130,9 +121,7 @@ impl StateMachine for Journal {
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         load_with_serde(input).map(|lines| self.lines = lines)
     }
-}
 
-impl Incremental for Journal {
     fn cursor(&self) -> u128 {
         self.lines.len() as u128
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenure_runtime::testing::Cluster;
 use tenure_runtime::{
-    Capabilities, Context, Failure, Member, Options, ProposeError, SessionError, StateMachine,
+    Context, Failure, Member, Options, ProposeError, SessionError, Sessions, StateMachine,
     StopError,
 };
 
@@ -36,7 +36,7 @@ macro_rules! release {
                 type Command = Deposit;
                 type Output = Receipt;
                 const FEATURE_LEVEL: u8 = $level;
-                const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_sessions();
+                const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED;
 
                 #[allow(clippy::needless_update)]
                 fn apply(&mut self, _: &mut Context, deposit: &Deposit) -> Receipt {

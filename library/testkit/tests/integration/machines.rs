@@ -7,10 +7,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use tenure_raft::{ClusterTime, Index};
-use tenure_replica::capability::{Files, Incremental, OwnStorage, SlowCommands};
 use tenure_replica::{
-    Capabilities, Context, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
-    capabilities, load_with_serde, save_with_serde, serde_snapshots,
+    Context, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
+    load_with_serde, save_with_serde, serde_snapshots,
 };
 use tenure_testkit::{Random, Simulation, Violation};
 
@@ -212,11 +211,6 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
     /// A value to store, or `None` for the timer's command.
     type Command = Option<u64>;
     type Output = usize;
-    const CAPABILITIES: Capabilities<Self> = if FORKS {
-        Capabilities::new().with_slow_commands().with_incremental()
-    } else {
-        capabilities!(impl[const FORKS: bool] Journal<FORKS>: SlowCommands, Incremental, OwnStorage)
-    };
 
     fn apply(&mut self, context: &mut Context<'_>, command: &Option<u64>) -> usize {
         self.values.insert(context.index.0, command.unwrap_or(0));
@@ -248,21 +242,15 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
     fn on_timer(&self, _: ClusterTime) -> Option<Option<u64>> {
         Some(None)
     }
-}
 
-impl<const FORKS: bool> SlowCommands for Journal<FORKS> {
     fn is_slow(&self, command: &Option<u64>) -> bool {
         command.is_some_and(|value| value % 3 == 0)
     }
-}
 
-impl<const FORKS: bool> OwnStorage for Journal<FORKS> {
-    fn applied_index(&self) -> Index {
-        Index(self.cursor() as u64)
+    fn applied_index(&self) -> Option<Index> {
+        (!FORKS).then_some(Index(self.cursor() as u64))
     }
-}
 
-impl<const FORKS: bool> Incremental for Journal<FORKS> {
     fn cursor(&self) -> u128 {
         self.values.last_key_value().map_or(0, |(&index, _)| index.into())
     }
@@ -323,7 +311,6 @@ impl Ledger {
 impl StateMachine for Ledger {
     type Command = u64;
     type Output = u64;
-    const CAPABILITIES: Capabilities<Self> = capabilities!(Ledger: Files);
 
     /// Appends a number, and returns the element at a position that is derived from the number.
     fn apply(&mut self, _: &mut Context<'_>, &number: &u64) -> u64 {
@@ -343,9 +330,7 @@ impl StateMachine for Ledger {
     fn fork(&self) -> Option<Ledger> {
         Some(self.clone())
     }
-}
 
-impl Files for Ledger {
     fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
         let mut write = |out: &mut dyn Write| {
             self.unsaved.values().try_for_each(|it| out.write_all(&it.to_le_bytes()))

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tenure_raft::ClusterTime;
 use tenure_replica::{
-    Capabilities, Codec, Context, SnapshotReader, SnapshotWriter, StateMachine, serde_snapshots,
+    Codec, Context, Sessions, SnapshotReader, SnapshotWriter, StateMachine, serde_snapshots,
 };
 use tenure_testkit::{Random, Simulation, Testable};
 
@@ -37,7 +37,7 @@ macro_rules! release {
                 type Command = Deposit;
                 type Output = Receipt;
                 const FEATURE_LEVEL: u8 = $level;
-                const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_sessions();
+                const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED;
 
                 #[allow(clippy::needless_update)]
                 fn apply(&mut self, $context: &mut Context<'_>, $deposit: &Deposit) -> Receipt {

@@ -255,7 +255,7 @@ impl Storage {
             && (!self.damaged.is_empty() || dropped_bytes >= store.size_bytes() / SCAN_FRACTION)
     }
 
-    /// Implements [`Files::save_files`](tenure_replica::capability::Files::save_files): writes the
+    /// Implements `StateMachine::save_files`: writes the
     /// values that are not in a file yet, rewrites sparse, small or damaged files, and removes
     /// files whose values are no longer needed.
     pub(crate) fn save(
@@ -459,7 +459,7 @@ impl Storage {
         Ok(unreadable.into_keys().collect())
     }
 
-    /// Implements [`Files::open_files`](tenure_replica::capability::Files::open_files): switches to
+    /// Implements `StateMachine::open_files`: switches to
     /// the value files of a checkpoint, and frees the in-memory copies of the values that the new
     /// files contain.
     pub(crate) fn open(&mut self, store: &mut Store, files: &dyn SnapshotFiles) {
@@ -506,7 +506,7 @@ impl Storage {
         self.attach(store);
     }
 
-    /// Implements [`Files::adopt_files`](tenure_replica::capability::Files::adopt_files): takes
+    /// Implements `StateMachine::adopt_files`: takes
     /// over the value files of `saved`, the copy of this storage that was used to write a
     /// checkpoint.
     pub(crate) fn adopt(&mut self, saved: &Storage) {

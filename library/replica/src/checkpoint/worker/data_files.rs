@@ -26,7 +26,7 @@ impl<D: Disk> CheckpointWorker<D> {
     ) -> Result<Vec<DataFile>, CheckpointFault> {
         let files = self.checkpoints.last().map(|newest| newest.files.clone()).unwrap_or_default();
         let mut directory = Directory { worker: self, files, fault: OnceCell::new() };
-        let saved = (M::CAPABILITIES.save_files)(machine, &mut directory);
+        let saved = machine.save_files(&mut directory);
         // A disk error takes precedence, because the state machine may have wrapped or ignored it.
         directory.fault.into_inner().map_or(Ok(()), Err)?;
         saved.map_err(|error| CheckpointFault::Save { why: error.to_string() })?;
@@ -39,7 +39,7 @@ impl<D: Disk> CheckpointWorker<D> {
         files: &[DataFile],
     ) -> Result<(), CheckpointFault> {
         let directory = Directory { worker: self, files: files.to_vec(), fault: OnceCell::new() };
-        let opened = (M::CAPABILITIES.open_files)(machine, &directory);
+        let opened = machine.open_files(&directory);
         directory.fault.into_inner().map_or(Ok(()), Err)?;
         opened.map_err(|error| CheckpointFault::Load {
             path: self.disk.path_of(""),

@@ -66,7 +66,7 @@ impl Repairs {
         let Some(state) = slot.state_mut() else { return false };
         let mut is_repaired = false;
         while let Some((_, response)) = self.responses.pop_first() {
-            is_repaired |= (M::CAPABILITIES.repair)(&mut state.machine, &response);
+            is_repaired |= state.machine.repair(&response);
         }
         is_repaired
     }
@@ -82,9 +82,7 @@ impl Repairs {
         if !has_progressed && self.request_at.is_some_and(|at| at > shared.now) {
             return;
         }
-        let request = slot
-            .machine()
-            .and_then(|machine| (M::CAPABILITIES.repair_request)(machine, self.attempt));
+        let request = slot.machine().and_then(|machine| machine.repair_request(self.attempt));
         self.request_at =
             request.is_some().then(|| shared.now.after(shared.options.forward_repeat_us));
         if has_progressed || request.is_none() {

@@ -120,7 +120,7 @@ impl Extensions {
         if shared.node.role() == RoleKind::Leader {
             let decoded = command::decode::<M>(&command, allowed_level);
             let is_valid = match decoded {
-                Ok((id, Body::Machine(it))) => id.attempt == 0 && (M::CAPABILITIES.is_valid)(&it),
+                Ok((id, Body::Machine(it))) => id.attempt == 0 && M::is_valid(&it),
                 Ok((_, Body::Cluster(_))) | Err(_) => false,
             };
             is_valid.then(|| shared.node.propose(shared.now, command).ok())??;

@@ -156,12 +156,12 @@ fn validate_forwarded<M: StateMachine>(
     command: &Bytes,
 ) -> Option<ForwardRefusal> {
     match command::decode::<M>(command, allowed_level) {
-        Ok((_, Body::Machine(decoded))) if (M::CAPABILITIES.is_valid)(&decoded) => {
+        Ok((_, Body::Machine(decoded))) if M::is_valid(&decoded) => {
             // A command with a `without_space` substitute is accepted: the sender knows of full
             // disks too, and has already substituted it if necessary (`take_write`).
-            let is_refused = (M::CAPABILITIES.needs_space)(&decoded)
+            let is_refused = M::needs_space(&decoded)
                 && space.refuses_puts(node)
-                && (M::CAPABILITIES.without_space)(&decoded).is_none();
+                && M::without_space(&decoded).is_none();
             is_refused.then_some(ForwardRefusal::NoSpace)
         }
         Ok(_) | Err(_) => Some(ForwardRefusal::Unsupported),

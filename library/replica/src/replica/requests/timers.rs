@@ -132,9 +132,9 @@ impl Timers {
         if shared.node.role() != RoleKind::Leader || self.leader_command_in == term {
             return false;
         }
-        let Some(command) = slot.machine().and_then(|machine| {
-            (M::CAPABILITIES.leader_command)(machine, shared.options.quota_bytes)
-        }) else {
+        let Some(command) =
+            slot.machine().and_then(|machine| machine.leader_command(shared.options.quota_bytes))
+        else {
             return false;
         };
         // Until an entry of this term is applied, the cluster's feature level may not be known.

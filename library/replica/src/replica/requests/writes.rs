@@ -89,14 +89,10 @@ impl Writes {
         if conditions.term.is_some_and(|term| term != shared.node.current_term()) {
             return Err(Failure::LeaderChanged);
         }
-        let replacement = if (M::CAPABILITIES.needs_space)(command) && rules.lacks_space {
+        let replacement = if M::needs_space(command) && rules.lacks_space {
             let is_allowed =
                 |command: &M::Command| command::level_of::<M>(command) <= rules.allowed_level;
-            Some(
-                (M::CAPABILITIES.without_space)(command)
-                    .filter(is_allowed)
-                    .ok_or(Failure::NoSpace)?,
-            )
+            Some(M::without_space(command).filter(is_allowed).ok_or(Failure::NoSpace)?)
         } else {
             None
         };

@@ -180,7 +180,7 @@ impl<M: StateMachine> Checkpoints<M> {
     }
 
     pub(super) fn needs_upkeep(&self, slot: &Slot<M>) -> bool {
-        self.needs_checkpoint || slot.machine().is_some_and(M::CAPABILITIES.needs_snapshot)
+        self.needs_checkpoint || slot.machine().is_some_and(M::needs_snapshot)
     }
 
     /// Switches the live state machine to the data files of the last checkpoint. The files come
@@ -192,7 +192,7 @@ impl<M: StateMachine> Checkpoints<M> {
             // This fork keeps the data that the machine releases alive, so that it is freed in the
             // background.
             let before = state.machine.fork();
-            (M::CAPABILITIES.adopt_files)(&mut state.machine, &saved.machine);
+            state.machine.adopt_files(&saved.machine);
             shared.push(Job::Discard(Garbage::new((before, saved))));
         }
     }
