@@ -9,11 +9,14 @@ use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload};
 
 use crate::FeatureLevel;
+use crate::database::{DatabaseError, failed};
 use crate::identity::{HistoryId, LogDigest};
+use crate::machine::receipt::Stamp;
 use crate::machine::schema::Schema;
 use crate::machine::sessions::Seen;
 use crate::machine::{ClusterEvent, Context, Effects, SnapshotReader, StateMachine, StateReplaced};
@@ -62,6 +65,18 @@ pub(crate) fn decode<M: StateMachine>(
 ) -> Result<Decoded<M::Command>, NotUnderstood> {
     let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
     command::decode::<M>(bytes, level).map(Some).map_err(|why| NotUnderstood { id: entry.id, why })
+}
+
+/// Whether the entry is applied in a transaction of the machine's database. Other entries leave the
+/// database alone, so an idle cluster does not write to it.
+pub(crate) fn needs_transaction<M: StateMachine>(
+    decoded: Option<&(ProposalId, Body<M::Command>)>,
+) -> bool {
+    M::HAS_DATABASE
+        && matches!(
+            decoded,
+            Some((_, Body::Machine(_) | Body::Cluster(ClusterCommand::RaiseLevel { .. })))
+        )
 }
 
 /// Whether the entry belongs to a migration from etcd, and may make this member reject the state
@@ -211,8 +226,8 @@ impl<M: StateMachine> State<M> {
     }
 
     /// Applies a state machine command if its preconditions on the term and the client session
-    /// hold, and returns the output or the failure. Returns `None` if the machine's own persistent
-    /// storage already contains the entry.
+    /// hold, and returns the output or the failure. Returns `None` if the machine's database
+    /// already contains the entry.
     fn execute<E>(
         &mut self,
         context: &mut Context<'_>,
@@ -248,15 +263,15 @@ impl<M: StateMachine> State<M> {
         let is_new = !self.has_stored(context.index);
         let output = is_new.then(|| apply(&mut self.machine, context, command)).transpose()?;
         if let Some(((id, sequence), codec)) = session {
-            let mut bytes = Vec::new();
-            let is_encoded =
-                output.as_ref().is_some_and(|output| (codec.encode)(output, &mut bytes).is_ok());
-            Arc::make_mut(&mut self.sessions).record(
-                id,
-                sequence,
-                context.index,
-                is_encoded.then(|| bytes.into()),
-            );
+            let mut buffer = Vec::new();
+            let encoded = match &output {
+                Some(output) => (codec.encode)(output, &mut buffer)
+                    .ok()
+                    .map(|()| Bytes::from(buffer))
+                    .inspect(|bytes| self.database.store_output(context.index, bytes)),
+                None => self.database.take_output(context.index),
+            };
+            Arc::make_mut(&mut self.sessions).record(id, sequence, context.index, encoded);
         }
         Ok(output.map(Ok))
     }
@@ -357,6 +372,15 @@ impl<M: StateMachine> State<M> {
         self.replay_if(entry, before, true)
     }
 
+    /// Commits the transaction that [`Self::replay`] has left open in the machine's database.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database does.
+    pub fn commit(&mut self) -> Result<(), DatabaseError> {
+        self.database.commit(&mut self.machine)
+    }
+
     /// Applies an entry like [`Self::replay`]. If `is_awaited` is false, no output is returned, and
     /// the state machine may skip the work of producing one.
     pub(crate) fn replay_if(
@@ -384,9 +408,21 @@ impl<M: StateMachine> State<M> {
         effects: &mut Effects,
     ) -> Result<Outcome<M::Output>, ApplyError> {
         let decoded = decode::<M>(&committed.entry, level)?;
-        self.apply_with(committed, decoded, compare_entries, effects, M::try_apply).map_err(
-            |error| ApplyError::Unreadable { id: committed.entry.id, why: error.to_string() },
-        )
+        let id = committed.entry.id;
+        let is_written = needs_transaction::<M>(decoded.as_ref()) && !self.has_stored(id.index);
+        if is_written {
+            self.database.begin(&mut self.machine)?;
+        }
+        match self.apply_with(committed, decoded, compare_entries, effects, M::try_apply) {
+            Ok(outcome) if is_written => {
+                self.database.stamp = Stamp::after(&committed.entry, self.cluster.log_hash());
+                Ok(outcome)
+            }
+            Ok(outcome) => Ok(outcome),
+            // The database may have rolled back the earlier entries of the transaction too.
+            Err(error) if is_written => Err(failed("try_apply")(error).into()),
+            Err(error) => Err(ApplyError::Unreadable { id, why: error.to_string() }),
+        }
     }
 }
 
@@ -396,6 +432,9 @@ pub enum ApplyError {
     /// This release cannot execute the entry. The member must stop.
     #[error(transparent)]
     NotUnderstood(#[from] NotUnderstood),
+    /// The machine's database has failed. The member must stop.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
     /// `StateMachine::try_apply` failed. The entry is
     /// retried later.
     #[error("the state machine cannot read what it needs for entry {id}: {why}")]
@@ -434,7 +473,8 @@ pub struct ApplyDone<M: StateMachine> {
 
 impl<M: StateMachine> ApplyJob<M> {
     /// Applies the entries in order. Stops early after an error, before an entry that the replica
-    /// must check first, or when the state machine's `unsaved_bytes` reach the job's limit.
+    /// must check first, or when the state machine's `unsaved_bytes` reach the job's limit. In a
+    /// database, the entries are one transaction.
     #[must_use]
     pub fn run(self) -> ApplyDone<M> {
         let ApplyJob { state, entries, level, compare_entries, max_unsaved_bytes } = self;
@@ -452,12 +492,23 @@ impl<M: StateMachine> ApplyJob<M> {
             }
             match done.state.apply_slowly(committed, (level, compare_entries), &mut done.effects) {
                 Ok(outcome) => done.outcomes.push(outcome),
-                Err(error) => return ApplyDone { error: Some(error), ..done },
+                Err(error @ ApplyError::Database(_)) => {
+                    return ApplyDone { error: Some(error), ..done };
+                }
+                Err(error) => {
+                    done.error = Some(error);
+                    break;
+                }
             }
             done.remaining.pop_front();
-            if done.state.machine.unsaved_bytes() >= max_unsaved_bytes {
+            if done.state.machine.unsaved_bytes() >= max_unsaved_bytes
+                || done.state.database.is_receipt_full()
+            {
                 break;
             }
+        }
+        if let Err(error) = done.state.commit() {
+            done.error = Some(error.into());
         }
         done
     }

@@ -63,6 +63,7 @@ impl<D: Disk> Recovery<D> {
     }
 
     /// Applies all entries after the checkpoint to `state`, whether or not they are committed.
+    /// A database's transaction stays open until a checkpoint is written.
     ///
     /// # Errors
     ///

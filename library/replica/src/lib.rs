@@ -7,6 +7,7 @@
 mod apply;
 mod checkpoint;
 pub mod data_dir;
+mod database;
 mod disk_space;
 mod failure_detector;
 mod feature_level;
@@ -36,8 +37,9 @@ mod test_machine;
 
 pub use apply::{ApplyDone, ApplyError, ApplyJob, NotUnderstood};
 pub use checkpoint::fault::CheckpointFault;
-pub use checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
+pub use checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome, CopyDone, CopyJob};
 pub use checkpoint::worker::CheckpointWorker;
+pub use database::DatabaseError;
 pub use feature_level::{FeatureLevel, Incompatible, opaque_paths};
 pub use force_new_cluster::ForcedCluster;
 pub use identity::next_log_hash;
@@ -48,8 +50,8 @@ pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{LogWorker, StartedJob};
 pub use machine::{
-    ClusterEvent, Codec, Context, FileId, FileInfo, Garbage, Notice, SessionId, Sessions, Shape,
-    SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced,
+    ClusterEvent, Codec, Context, FileId, FileInfo, Garbage, Notice, Receipt, SessionId, Sessions,
+    Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, View,
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_state, load_with_serde, save_state, save_with_serde};

@@ -18,6 +18,7 @@ use crate::apply::{self, ApplyError, NotUnderstood};
 use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
 use crate::checkpoint::worker::CheckpointWorker;
+use crate::database::{DatabaseError, failed};
 use crate::feature_level::{Incompatible, Release};
 use crate::first_term::first_term;
 use crate::identity::InitialState;
@@ -41,6 +42,9 @@ pub enum RecoveryError {
     /// A checkpoint cannot be read or written.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointFault),
+    /// The state machine's database has failed, or does not belong to this member.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
     /// The data directory has an identity file, but no log.
     #[error(
         "{path} has no log, but this member had one: acknowledged entries are missing. If the log \
@@ -91,6 +95,7 @@ impl RecoveryError {
             | Self::Checkpoint(CheckpointFault::Io { source, .. }) => Some(source),
             Self::Log(_)
             | Self::Checkpoint(_)
+            | Self::Database(_)
             | Self::LogMissing { .. }
             | Self::NotUnderstood(_)
             | Self::Incompatible(_)
@@ -208,7 +213,7 @@ pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
 }
 
 /// Recovers a member from its log and checkpoint directories, and returns its replica and workers.
-/// `machine` must be in its initial state, or in the state of its own storage.
+/// `machine` must be in its initial state, or have the member's database.
 ///
 /// # Errors
 ///
@@ -274,7 +279,7 @@ impl Start {
 /// # Errors
 ///
 /// Fails if the log or the checkpoint is unreadable, if they contradict each other or the machine's
-/// own storage, or if this release is incompatible with them. If the disk is full, the call can be
+/// database, or if this release is incompatible with them. If the disk is full, the call can be
 /// retried with the same `state`.
 pub fn recover<M: StateMachine, D: Disk>(
     start: &Start,
@@ -288,7 +293,7 @@ pub fn recover<M: StateMachine, D: Disk>(
     let opened = CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state);
     // Checked first, because an incompatible release best explains why a checkpoint does not load.
     release.check(state.cluster.level, &state.cluster.schema)?;
-    let (checkpoints, newest) = opened?;
+    let (mut checkpoints, newest) = opened?;
     let snapshot = newest.unwrap_or_else(|| Snapshot {
         configuration: record.founders.clone(),
         ..Snapshot::default()
@@ -335,17 +340,35 @@ pub fn recover<M: StateMachine, D: Disk>(
     }
     let mut log_size = LogSize::new(log_start.index.0, options.log_mark_bytes());
     wal.runs(last_included.index.0).for_each(|run| log_size.add(run.last_index, run.bytes));
-    let last_index = entries.last().map_or(last_included, |entry| entry.id).index;
-    if state.has_stored(last_index.next()) {
-        return Err(RecoveryError::Mismatch(format!(
-            "the state machine has applied more than the {} entries of the log. If the data \
-             directory was emptied, empty the state machine's storage too",
-            last_index.0
-        )));
-    }
-    let commit_index = Index(wal.commit_index());
+    recover_database(state, &mut checkpoints, &entries)?;
+    // A database has only committed entries. They are replayed without a quorum, because it cannot
+    // be copied for a follower until then.
+    let commit_index = Index(wal.commit_index()).max(state.database.stamp.index);
     let restored = Restored { hard_state, snapshot, log_start, unread, entries, commit_index };
     Ok(Recovery { restored, log_size, wal, checkpoints, torn_tail: recovered.torn_tail })
+}
+
+/// Completes the installation of a snapshot in the machine's database, and checks that the database
+/// matches the loaded checkpoint and the `entries` after it.
+fn recover_database<M: StateMachine, D: Disk>(
+    state: &mut State<M>,
+    checkpoints: &mut CheckpointWorker<D>,
+    entries: &[Entry],
+) -> Result<(), RecoveryError> {
+    state.database.open(&state.machine)?;
+    if !M::HAS_DATABASE {
+        return Ok(());
+    }
+    if state.database.awaits_replacement() {
+        checkpoints.load_copy(state)?;
+    }
+    let hash_after = |stored: &[Entry]| Some(apply::digest_after(&state.cluster, stored)?.hash());
+    state.database.verify(entries, hash_after)?;
+    // A missing method must not go unnoticed until a follower needs a snapshot.
+    drop(state.machine.view().map_err(failed("view"))?);
+    // The previous process may have ended between `load` and `sync`.
+    state.database.sync(&mut state.machine)?;
+    Ok(checkpoints.remove_copies(&[])?)
 }
 
 /// Checks that this release can execute an entry, as far as the entry's header and any schema in it

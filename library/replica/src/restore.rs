@@ -8,11 +8,15 @@ use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, Index, Payload, Snapshot, Term};
 
 use crate::checkpoint::worker::CheckpointWorker;
+use crate::database::IMPORT_INDEX;
 use crate::feature_level::{FeatureLevel, Release};
 use crate::identity::first_after;
 use crate::machine::StateMachine;
 use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
 use crate::state::State;
+
+/// The maximum number of entries that a restore applies to a database in one transaction.
+const TRANSACTION_ENTRIES: u64 = 1024;
 
 /// A restore in progress, which writes a backup's checkpoint into the checkpoint directory of a
 /// member that has never run. The member has no checkpoint until [`FirstCheckpoint::write`].
@@ -28,9 +32,10 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
     ///
     /// # Errors
     ///
-    /// Fails if the directory cannot be opened, already has a checkpoint, or the machine's own
-    /// storage is not empty.
+    /// Fails if the directory cannot be opened, already has a checkpoint, or the machine's
+    /// database is not empty.
     pub fn begin(checkpoint_disk: D, machine: M) -> Result<Self, RecoveryError> {
+        State::check_unused(&machine)?;
         let mut state = State::new(machine, Index(0));
         let checkpoints = open_empty(checkpoint_disk, &mut state)?;
         Ok(Restore { checkpoints, state, offset: 0, level: FeatureLevel(M::FEATURE_LEVEL) })
@@ -142,6 +147,11 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
             None
         };
         self.state.replay_if(entry, &self.snapshot.configuration, false)?;
+        let State { database, machine, .. } = &mut self.state;
+        if id.index.0.is_multiple_of(TRANSACTION_ENTRIES) || database.is_receipt_full() {
+            database.release_receipts();
+            database.commit(machine)?;
+        }
         (self.snapshot.last_included, self.snapshot.time) = (id, time);
         if let Some(next) = next {
             self.snapshot.configuration = next;
@@ -185,17 +195,23 @@ pub struct FirstCheckpoint<M, D: Disk> {
 
 impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
     /// Treats `machine` as the result of entry 1. `term` is the term of the cluster that the state
-    /// comes from, or 0.
+    /// comes from, or 0. `id` identifies the state in a database.
     ///
     /// # Errors
     ///
-    /// Fails if the directory cannot be opened or already has a checkpoint, or if the machine's own
-    /// storage has applied later entries.
-    pub fn import(checkpoint_disk: D, machine: M, term: Term) -> Result<Self, RecoveryError> {
-        let mut state = State::new(machine, Index(1));
+    /// Fails if the directory cannot be opened or already has a checkpoint, or if the machine's
+    /// database belongs to a cluster.
+    pub fn import(
+        checkpoint_disk: D,
+        machine: M,
+        term: Term,
+        id: u64,
+    ) -> Result<Self, RecoveryError> {
+        let mut state = State::new(machine, IMPORT_INDEX);
         let checkpoints = open_empty(checkpoint_disk, &mut state)?;
+        state.database.import(&mut state.machine, id)?;
         let last_included =
-            EntryId { index: Index(1), ..first_after(EntryId::new(Index(0), term)) };
+            EntryId { index: IMPORT_INDEX, ..first_after(EntryId::new(Index(0), term)) };
         let snapshot = Snapshot { last_included, ..Snapshot::default() };
         Ok(FirstCheckpoint { checkpoints, state, snapshot })
     }
@@ -216,12 +232,9 @@ fn open_empty<M: StateMachine, D: Disk>(
     disk: D,
     state: &mut State<M>,
 ) -> Result<CheckpointWorker<D>, RecoveryError> {
-    let next = state.applied_index.next();
     let (checkpoints, newest) = CheckpointWorker::open(disk, 0, state)?;
-    if newest.is_some() || state.has_stored(next) {
-        return Err(RecoveryError::Mismatch(
-            "the data directory or the state machine's storage is not empty".to_owned(),
-        ));
+    if newest.is_some() {
+        return Err(RecoveryError::Mismatch("the data directory is not empty".to_owned()));
     }
     Ok(checkpoints)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tenure_raft::{Index, NodeId};
 
+use crate::database::{Database, DatabaseError};
 use crate::identity::HistoryId;
 use crate::machine::sessions::SessionTable;
 use crate::machine::{SnapshotWriter, StateMachine};
@@ -16,6 +17,7 @@ pub struct State<M> {
     pub(crate) machine: M,
     pub(crate) cluster: ClusterState,
     pub(crate) sessions: Arc<SessionTable>,
+    pub(crate) database: Database,
     pub(crate) applied_index: Index,
     /// Whether this is a copy for a worker, while the replica keeps the original.
     pub(crate) is_fork: bool,
@@ -67,6 +69,7 @@ impl<M: StateMachine> State<M> {
             machine,
             cluster: ClusterState::default(),
             sessions: Arc::default(),
+            database: Database::default(),
             applied_index,
             is_fork: false,
         }
@@ -127,9 +130,18 @@ impl<M: StateMachine> State<M> {
         self.machine.size_bytes()
     }
 
-    /// Whether a machine with its own storage contains the entry at `index` already.
+    /// Whether the machine's database contains the entry at `index` already.
     pub(crate) fn has_stored(&self, index: Index) -> bool {
-        self.machine.applied_index().is_some_and(|stored| stored >= index)
+        M::HAS_DATABASE && self.database.stamp.index >= index
+    }
+
+    /// Checks that a member without a data directory may begin with `machine`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the machine has a database with data or receipts.
+    pub fn check_unused(machine: &M) -> Result<(), DatabaseError> {
+        Database::check_unused(machine)
     }
 }
 
@@ -190,11 +202,14 @@ impl<M: StateMachine> Slot<M> {
         let state = self.state()?;
         let cluster = state.cluster.clone();
         let applied_index = state.applied_index;
-        if let Some(machine) = state.machine.fork() {
+        if !M::HAS_DATABASE
+            && let Some(machine) = state.machine.fork()
+        {
             return Some(Box::new(State {
                 machine,
                 cluster,
                 sessions: state.sessions.clone(),
+                database: Database::default(),
                 applied_index,
                 is_fork: true,
             }));

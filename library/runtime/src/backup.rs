@@ -57,8 +57,8 @@ pub enum BackupError {
     #[error(transparent)]
     Failed(#[from] Failure),
     /// The member's snapshot is unreadable, or is incomplete because some of its data is corrupt.
-    /// The member logs the cause.
-    #[error("the member's snapshot is damaged or incomplete: try again, or on another member")]
+    /// Or the state machine's database could not be copied. The member logs the cause.
+    #[error("the member has no intact snapshot (see its log): try again, or on another member")]
     Unreadable,
     /// Writing to the output failed.
     #[error(transparent)]
@@ -194,7 +194,7 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
 /// Returns [`StartError::Backup`] if the backup is corrupt or incomplete, or belongs to another
 /// state machine, and [`StartError::NotEmpty`] if the directory already holds a member's data. The
 /// errors of [`Member::start`] can occur too. A partly restored member cannot be started, but the
-/// restore can be repeated.
+/// restore can be repeated; [a database](StateMachine::HAS_DATABASE) must be emptied first.
 pub async fn restore<M: StateMachine>(
     options: &Options,
     machine: M,

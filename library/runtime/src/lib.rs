@@ -10,6 +10,7 @@ mod connections;
 mod error;
 mod event_loop;
 mod host;
+mod import;
 mod initial_cluster;
 mod input;
 mod leader;
@@ -32,6 +33,7 @@ pub use backup::{BackupError, BackupInfo, restore};
 pub use bytes::Bytes;
 pub use error::{OptionsError, ProposeError, StartError, StopError, TransferFailure};
 pub use host::{Groups, Host, Transport};
+pub use import::import;
 pub use leader::Leader;
 pub use member::Member;
 pub use options::Options;
@@ -46,8 +48,8 @@ pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
     ChangeFailure, ChangeRefusal, Codec, Context, EarlyCommit, Failure, FeatureLevel, Lag,
-    OptionNames, ReplicaStatus, SessionId, Sessions, SnapshotReader, SnapshotWriter, StateMachine,
-    opaque_paths,
+    OptionNames, Receipt, ReplicaStatus, SessionId, Sessions, SnapshotReader, SnapshotWriter,
+    StateMachine, View, opaque_paths,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};
@@ -59,8 +61,8 @@ pub mod causes {
     pub use tenure_net::tls::TlsError;
     pub use tenure_replica::identity::Mismatch;
     pub use tenure_replica::{
-        ApplyError, CheckpointFault, CommandError, IdentityError, Incompatible, NotUnderstood,
-        RecoveryError,
+        ApplyError, CheckpointFault, CommandError, DatabaseError, IdentityError, Incompatible,
+        NotUnderstood, RecoveryError,
     };
     pub use tenure_wal::WalError;
 }

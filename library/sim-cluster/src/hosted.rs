@@ -69,6 +69,8 @@ pub enum CheckpointTask<'a> {
     Store,
     /// Installs the leader's snapshot.
     Install(&'a Snapshot),
+    /// Making or removing a copy of a database.
+    Copy,
     /// Any other job of the checkpoint worker, such as a read. No fsync time is simulated for it.
     Other,
 }
@@ -271,6 +273,7 @@ impl<M: StateMachine> AnyReplica for Hosted<M> {
         Some(match self.checkpoint_jobs.front()? {
             CheckpointJob::Take { snapshot, .. } => CheckpointTask::Take(snapshot),
             CheckpointJob::Store { .. } => CheckpointTask::Store,
+            CheckpointJob::Copy(_) => CheckpointTask::Copy,
             CheckpointJob::Install { snapshot, .. } => CheckpointTask::Install(snapshot),
             CheckpointJob::Load { .. }
             | CheckpointJob::Reserve { .. }

@@ -88,7 +88,7 @@ pub fn check_restorable(config: &Config) -> Result<(), ServeError> {
 async fn create_member(config: &Config, machine: Kv, term: Term) -> Result<(), ServeError> {
     let hash = machine.store().state_hash().0 ^ term.0;
     let load = |disk| async move {
-        FirstCheckpoint::import(disk, machine, term).map_err(StartError::from)
+        FirstCheckpoint::import(disk, machine, term, hash).map_err(StartError::from)
     };
     restore_member(&config.member_options(), hash, load).await?;
     if config.host.is_simulated() { Ok(()) } else { Ok(config.layout().keep_etcd_out()?) }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use tenure_disk::lacks_space;
 
 use super::part::PartError;
+use crate::database::DatabaseError;
 
 /// An error in writing or reading a checkpoint.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +42,9 @@ pub enum CheckpointFault {
         /// The state machine's error message.
         why: String,
     },
+    /// The state machine's database has failed.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
     /// The newest checkpoint is corrupt.
     #[error(
         "checkpoint {} is damaged ({why}): this member cannot start from it. Remove the member \
@@ -61,7 +65,9 @@ impl CheckpointFault {
     pub(super) fn lacks_space(&self) -> bool {
         match self {
             Self::Io { source, .. } => lacks_space(source),
-            Self::Save { .. } | Self::Load { .. } | Self::Damaged { .. } => false,
+            Self::Save { .. } | Self::Load { .. } | Self::Damaged { .. } | Self::Database(_) => {
+                false
+            }
         }
     }
 }

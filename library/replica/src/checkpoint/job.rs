@@ -69,6 +69,43 @@ pub enum CheckpointJob<M> {
         /// The state to read from.
         state: Box<State<M>>,
     },
+    /// Make or remove a copy of the state machine's database.
+    Copy(CopyJob<M>),
+}
+
+/// A job for the copies of a state machine's database, which followers and backups read.
+#[derive(Clone, Debug)]
+pub enum CopyJob<M> {
+    /// Open a [view](crate::StateMachine::view) of this state, which is the newest checkpoint's.
+    OpenView(Box<State<M>>),
+    /// Write the open view to a file, and add that file to the newest checkpoint.
+    Write,
+    /// Remove copies.
+    Remove {
+        /// The checkpoints that keep their copies.
+        kept: Vec<EntryId>,
+    },
+}
+
+/// The result of a [`CopyJob`].
+#[derive(Clone, Debug)]
+pub enum CopyDone {
+    /// The state is no longer needed. If the view could not be opened, the next job reports that.
+    ViewOpened,
+    /// A checkpoint has a copy now.
+    Written {
+        /// The last entry of the checkpoint.
+        last_included: EntryId,
+        /// The size of the copy, in bytes.
+        len_bytes: u64,
+    },
+    /// The view has failed, or the disk has no space for the copy.
+    NotWritten {
+        /// The error message.
+        why: String,
+    },
+    /// The copies are removed.
+    Removed,
 }
 
 /// The result of a [`CheckpointJob`], with the state that the worker returns to the replica.
@@ -185,4 +222,6 @@ pub enum CheckpointDone {
         /// The state machine's response; `None` if it has none of the requested data.
         response: Option<Bytes>,
     },
+    /// A job for the copies of a database has finished.
+    Copy(CopyDone),
 }

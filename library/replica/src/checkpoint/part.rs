@@ -4,12 +4,16 @@
 //! ```text
 //! part   = header-block body-block… empty-block
 //! block  = length:4 checksum:4 payload
-//! header = applied_index:8 cursor:16 is_whole:1 since:16 stored_index:8 cluster-state [1]
+//! header = applied_index:8 cursor:16 is_whole:1 since:16 stamp cluster-state [1]
+//! stamp  = index:8 [hash:8]
 //! body   = [sessions] machine-data
 //! ```
 //!
 //! Numbers are little endian. A block's checksum is the CRC32C of the lengths and payloads of the
 //! part so far. The body has sessions if the header ends with the byte 1.
+//!
+//! Only a machine with a database has the hash, and it has no machine data. A copy of its database
+//! is a file with one part, whose header is the byte 1.
 //!
 //! No byte reaches the state machine before its checksum is verified.
 
@@ -19,8 +23,9 @@ use bytes::{Buf, BufMut};
 use tenure_disk::{DiskFile, read_exact_at};
 use tenure_raft::Index;
 
+use crate::machine::receipt::Stamp;
 use crate::machine::sessions::SessionTable;
-use crate::machine::{SnapshotReader, StateMachine};
+use crate::machine::{SnapshotReader, SnapshotWriter, StateMachine, View};
 use crate::membership::cluster_state::ClusterState;
 use crate::state::State;
 
@@ -35,9 +40,8 @@ pub(crate) struct Header {
     /// The version of the state (`StateMachine::cursor`, such as a revision) after which the saved
     /// changes begin; `None` if a whole state was saved.
     pub(crate) since: Option<u128>,
-    /// The value of `StateMachine::applied_index`
-    /// when the state was saved; equal to `applied_index` for a machine without its own storage.
-    stored_index: Index,
+    /// The content of the machine's database, if it has one.
+    pub(crate) stamp: Stamp,
     pub(crate) cluster: ClusterState,
     has_sessions: bool,
 }
@@ -64,20 +68,32 @@ pub(crate) fn save<M: StateMachine>(
     writer.block.put_u128_le(state.machine.cursor());
     writer.block.put_u8(since.is_none().into());
     writer.block.put_u128_le(since.unwrap_or(0));
-    writer.block.put_u64_le(state.machine.applied_index().unwrap_or(state.applied_index).0);
+    writer.block.put_u64_le(state.database.stamp.index.0);
+    if M::HAS_DATABASE {
+        writer.block.put_u64_le(state.database.stamp.hash);
+    }
     state.cluster.encode(&mut writer.block);
     let has_sessions = !state.sessions.is_empty();
     writer.block.extend(has_sessions.then_some(1));
     writer.end_block();
     let saved = if has_sessions { state.sessions.save(&mut writer) } else { Ok(()) };
-    let saved = saved.and_then(|()| state.save_machine(since, &mut writer));
-    if writer.block.len() > HEAD_BYTES {
-        writer.end_block();
-    }
+    let saved = saved.and_then(|()| {
+        if M::HAS_DATABASE { Ok(()) } else { state.save_machine(since, &mut writer) }
+    });
+    writer.finish(saved)
+}
+
+/// Encodes a view of a database in checksummed blocks, and passes each block to `sink`.
+pub(crate) fn save_copy(
+    view: View,
+    feature_level: u8,
+    sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> Result<(), PartError> {
+    let mut writer = BlockWriter { sink, block: vec![0; HEAD_BYTES], crc: 0, error: None };
+    writer.block.put_u8(1);
     writer.end_block();
-    // A disk error takes precedence, because the state machine may have wrapped or ignored it.
-    writer.error.map_or(Ok(()), |error| Err(PartError::Disk(error)))?;
-    saved.map_err(PartError::Machine)
+    let saved = view(&mut SnapshotWriter::new(&mut writer, feature_level));
+    writer.finish(saved)
 }
 
 struct BlockWriter<'a> {
@@ -88,6 +104,17 @@ struct BlockWriter<'a> {
 }
 
 impl BlockWriter<'_> {
+    /// Ends the part. `saved` is the state machine's result.
+    fn finish(mut self, saved: io::Result<()>) -> Result<(), PartError> {
+        if self.block.len() > HEAD_BYTES {
+            self.end_block();
+        }
+        self.end_block();
+        // A disk error takes precedence, because the state machine may have wrapped or ignored it.
+        self.error.map_or(Ok(()), |error| Err(PartError::Disk(error)))?;
+        saved.map_err(PartError::Machine)
+    }
+
     fn end_block(&mut self) {
         let (head, payload) = self.block.split_at_mut(HEAD_BYTES);
         self.crc = checksum(self.crc, payload);
@@ -157,12 +184,12 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
     /// Verifies the checksums of all saved snapshots (parts) in the file. Returns the
     /// `StateMachine::cursor` after which the changes of the first part begin (`None` for a whole
     /// state), and the header of the last part.
-    pub(crate) fn verify(&mut self) -> Result<(Option<u128>, Header), PartError> {
-        let mut last = self.begin_part()?;
+    pub(crate) fn verify<M: StateMachine>(&mut self) -> Result<(Option<u128>, Header), PartError> {
+        let mut last = self.begin_part::<M>()?;
         let since = last.since;
         self.end_part()?;
         while self.offset < self.len_bytes {
-            last = self.begin_part()?;
+            last = self.begin_part::<M>()?;
             self.end_part()?;
         }
         Ok((since, last))
@@ -172,15 +199,16 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
     /// member may have increments that the state already contains, which are skipped.
     pub(crate) fn load<M: StateMachine>(&mut self, state: &mut State<M>) -> Result<(), PartError> {
         while self.offset < self.len_bytes {
-            let Header { applied_index, since, stored_index, cluster, has_sessions, .. } =
-                self.begin_part()?;
+            let Header { applied_index, since, stamp, cluster, has_sessions, .. } =
+                self.begin_part::<M>()?;
             let is_new = since.is_none() || applied_index > state.applied_index;
-            let is_needed = is_new && !state.has_stored(stored_index);
+            let is_needed = is_new && !M::HAS_DATABASE;
             let sessions =
                 if has_sessions { SessionTable::load(self) } else { Ok(SessionTable::default()) };
             if is_new {
                 // Set before the machine loads, because the feature level may explain a failure.
                 state.cluster = cluster;
+                state.database.checkpointed = stamp;
             }
             let mut input = SnapshotReader::new(self, state.feature_level());
             let loaded = sessions.and_then(|sessions| match since {
@@ -190,10 +218,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             });
             let unread_bytes = self.end_part()?;
             let sessions = loaded.map_err(PartError::Machine)?;
-            if is_needed && unread_bytes > 0 {
-                return Err(PartError::Machine(io::Error::other(format!(
-                    "it has left {unread_bytes} bytes unread"
-                ))));
+            if is_needed {
+                check_all_read(unread_bytes)?;
             }
             if is_new {
                 (state.applied_index, state.sessions) = (applied_index, sessions.into());
@@ -202,7 +228,21 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         Ok(())
     }
 
-    fn begin_part(&mut self) -> Result<Header, PartError> {
+    /// Loads the file that [`save_copy`] has written into the database of `state`.
+    pub(crate) fn load_copy<M: StateMachine>(
+        &mut self,
+        state: &mut State<M>,
+    ) -> Result<(), PartError> {
+        self.next_block()?;
+        self.taken = self.payload.len();
+        let mut input = SnapshotReader::new(self, state.feature_level());
+        let loaded = state.machine.load(&mut input);
+        let unread_bytes = self.end_part()?;
+        loaded.map_err(PartError::Machine)?;
+        check_all_read(unread_bytes)
+    }
+
+    fn begin_part<M: StateMachine>(&mut self) -> Result<Header, PartError> {
         self.part_crc = 0;
         self.next_block()?;
         self.taken = self.payload.len();
@@ -212,14 +252,15 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let cursor = input.try_get_u128_le().ok()?;
             let is_whole = input.try_get_u8().ok()? != 0;
             let since = input.try_get_u128_le().ok()?;
-            let stored_index = Index(input.try_get_u64_le().ok()?);
+            let index = Index(input.try_get_u64_le().ok()?);
+            let hash = if M::HAS_DATABASE { input.try_get_u64_le().ok()? } else { 0 };
             let cluster = ClusterState::decode(&mut input)?;
             matches!(input, [] | [1]).then_some(Header {
                 has_sessions: !input.is_empty(),
                 applied_index,
                 cursor,
                 since: (!is_whole).then_some(since),
-                stored_index,
+                stamp: Stamp { index, hash },
                 cluster,
             })
         };
@@ -265,6 +306,13 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         self.crc = crc32c::crc32c_append(self.crc, &self.payload);
         Ok(())
     }
+}
+
+fn check_all_read(unread_bytes: usize) -> Result<(), PartError> {
+    if unread_bytes == 0 {
+        return Ok(());
+    }
+    Err(PartError::Machine(io::Error::other(format!("it has left {unread_bytes} bytes unread"))))
 }
 
 impl<F: DiskFile> Read for SegmentReader<'_, F> {

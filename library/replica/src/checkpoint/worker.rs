@@ -12,16 +12,17 @@
 //! while a checkpoint is written. A full disk does not stop the member: the checkpoint is retried
 //! later.
 
+mod copies;
 mod data_files;
 mod receiving;
+mod reservation;
 mod sending;
 
 use std::collections::BTreeSet;
 use std::io;
 
 use tenure_disk::{
-    Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, lacks_space, remove_if_exists,
-    replace_file, reserve,
+    Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, remove_if_exists, replace_file,
 };
 use tenure_raft::{EntryId, Snapshot};
 
@@ -30,7 +31,7 @@ use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
 use crate::checkpoint::files::{
     FileName, data_id_of, id_of, manifest_name, read_exact, segment_name, sort_key,
 };
-use crate::checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
+use crate::checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome, CopyJob};
 use crate::checkpoint::manifest::Manifest;
 use crate::checkpoint::part::{self, PartError, SegmentReader};
 use crate::checkpoint::read_check::ReadCheck;
@@ -38,7 +39,7 @@ use crate::checkpoint::segments::{Segment, kept_segments};
 use crate::data_dir::{
     INCOMING_FILE, MANIFEST_SUFFIX, RESERVE_FILE, SEGMENT_SUFFIX, TEMPORARY_SEGMENT,
 };
-use crate::machine::{FileId, StateMachine};
+use crate::machine::{FileId, StateMachine, View};
 use crate::state::State;
 
 const KEPT_CHECKPOINTS: usize = 2;
@@ -76,6 +77,8 @@ pub struct CheckpointWorker<D: Disk> {
     is_suspect: bool,
     /// The disk space that is reserved for the next checkpoint, in bytes.
     reserved_bytes: u64,
+    /// The view of a database that the next job copies, with the feature level of its state.
+    view: Option<(io::Result<View>, u8)>,
 }
 
 /// A file that is being written sequentially, with its length and checksum so far.
@@ -111,6 +114,7 @@ impl<D: ForkedDisk> CheckpointWorker<D> {
             failed_attempts: self.failed_attempts,
             is_suspect: self.is_suspect,
             reserved_bytes: self.reserved_bytes,
+            view: None,
         }
     }
 }
@@ -145,6 +149,7 @@ impl<D: Disk> CheckpointWorker<D> {
             failed_attempts: 0,
             is_suspect: false,
             reserved_bytes: 0,
+            view: None,
         };
         // After a process crash some file names may exist only in the page cache. They must be
         // durable before anything relies on them.
@@ -217,8 +222,10 @@ impl<D: Disk> CheckpointWorker<D> {
         let state = match job {
             CheckpointJob::Take { state, .. }
             | CheckpointJob::Install { state, .. }
+            | CheckpointJob::Copy(CopyJob::OpenView(state))
             | CheckpointJob::ServeRepair { state, .. } => Some(state),
             CheckpointJob::Scrub
+            | CheckpointJob::Copy(CopyJob::Write | CopyJob::Remove { .. })
             | CheckpointJob::Load { .. }
             | CheckpointJob::Store { .. }
             | CheckpointJob::Reserve { .. } => None,
@@ -269,6 +276,7 @@ impl<D: Disk> CheckpointWorker<D> {
                 done => done,
             },
             CheckpointJob::Reserve { bytes } => self.reserve(*bytes),
+            CheckpointJob::Copy(job) => self.run_copy_job(job).map(CheckpointDone::Copy),
             CheckpointJob::Scrub => Ok(self.scrub()),
             CheckpointJob::ServeRepair { to, request, state } => Ok(CheckpointDone::RepairServed {
                 to: *to,
@@ -284,7 +292,9 @@ impl<D: Disk> CheckpointWorker<D> {
         withholds_damaged: bool,
     ) -> Result<CheckpointDone, CheckpointFault> {
         let first_id = self.next_file_id;
-        let mut files = self.save_files(&mut state.machine)?;
+        state.database.sync(&mut state.machine)?;
+        let mut files =
+            if M::HAS_DATABASE { Vec::new() } else { self.save_files(&mut state.machine)? };
         for file in &mut files {
             file.is_withheld =
                 withholds_damaged && (file.is_withheld || self.damaged.contains(&file.id));
@@ -330,6 +340,7 @@ impl<D: Disk> CheckpointWorker<D> {
         )?;
         self.is_suspect = false;
         self.damaged.clear();
+        state.database.release_receipts();
         self.open_files(&mut state.machine, &files)?;
         Ok(CheckpointDone::Taken {
             snapshot,
@@ -384,8 +395,13 @@ impl<D: Disk> CheckpointWorker<D> {
         let listed = self.list_in(manifest);
         self.unlisted.clear();
         listed?;
+        self.remove_unlisted()
+    }
+
+    /// Removes the checkpoints and files that are no longer needed.
+    fn remove_unlisted(&mut self) -> Result<(), CheckpointFault> {
         match self.remove_old(KEPT_CHECKPOINTS) {
-            // The new checkpoint is durable. The next checkpoint removes the old files.
+            // The next checkpoint removes the old files.
             Err(fault) if fault.lacks_space() => Ok(()),
             removed => removed,
         }
@@ -411,77 +427,6 @@ impl<D: Disk> CheckpointWorker<D> {
         self.unlisted.clear();
         clear_leftovers(&self.disk).map_err(fault("clear", self.disk.path_of("")))?;
         self.remove_old(KEPT_CHECKPOINTS)
-    }
-
-    /// Reserves `bytes` of disk space for the next checkpoint. If the disk has less, tries 7/8, 6/8
-    /// and so on of `bytes`, down to the size of the previous reservation. A partial reservation
-    /// matters because a checkpoint may have used up the previous one.
-    fn reserve(&mut self, bytes: u64) -> Result<CheckpointDone, CheckpointFault> {
-        let mut result = self.try_reserve(bytes);
-        let is_refused = matches!(&result, Err(error) if is_full(error));
-        if is_refused && self.checkpoints.len() > 1 {
-            // An older checkpoint is kept only for a follower that is receiving it, and that
-            // follower can be sent the newest instead.
-            match self.remove_old(1) {
-                Err(fault) if !fault.lacks_space() => return Err(fault),
-                Ok(()) | Err(_) => result = self.try_reserve(bytes),
-            }
-        }
-        let result = match result {
-            Err(error) if is_full(&error) => {
-                let kept_bytes = self.reserved_bytes;
-                // On some file systems the failed attempt has allocated part of the space.
-                self.release_reserve().and_then(|_| {
-                    let smaller = (1..8)
-                        .rev()
-                        .map(|eighths| bytes / 8 * eighths)
-                        .filter(|&it| it > kept_bytes);
-                    for bytes in smaller {
-                        match self.try_reserve(bytes) {
-                            Err(error) if is_full(&error) => drop(self.release_reserve()?),
-                            result => return result,
-                        }
-                    }
-                    self.try_reserve(kept_bytes)
-                })
-            }
-            result => result,
-        };
-        match result {
-            // An exhausted resource, such as file descriptors, is not fatal: the previous
-            // reservation still exists.
-            Err(error) if !lacks_space(&error) => {
-                Err(fault("reserve space in", self.disk.path_of(RESERVE_FILE))(error))
-            }
-            Ok(()) | Err(_) => Ok(CheckpointDone::Reserved { bytes: self.reserved_bytes }),
-        }
-    }
-
-    fn try_reserve(&mut self, bytes: u64) -> io::Result<()> {
-        if bytes < self.reserved_bytes {
-            self.release_reserve()?;
-        }
-        if bytes > 0 {
-            // If the directory cannot be read now, the reservation is retried later. Only a failed
-            // write stops a member.
-            let Ok(names) = self.disk.list() else { return Ok(()) };
-            let mut file = if names.iter().any(|name| name == RESERVE_FILE) {
-                let Ok(file) = self.disk.open(RESERVE_FILE) else { return Ok(()) };
-                file
-            } else {
-                self.disk.create(RESERVE_FILE)?
-            };
-            reserve(&mut file, bytes)?;
-            self.reserved_bytes = bytes;
-        }
-        Ok(())
-    }
-
-    /// Removes the file that reserves space. Returns whether the file existed.
-    fn release_reserve(&mut self) -> io::Result<bool> {
-        let was_there = remove_if_exists(&self.disk, RESERVE_FILE)?;
-        self.reserved_bytes = 0;
-        Ok(was_there)
     }
 
     fn read_checkpoint<M: StateMachine>(

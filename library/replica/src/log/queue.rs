@@ -10,6 +10,8 @@ use crate::log::job::LogJob;
 pub(crate) struct LogQueue {
     gathering: Vec<Write>,
     running: Option<(WriteToken, Vec<Envelope>)>,
+    /// Whether the write in flight has a new term or vote.
+    writes_hard_state: bool,
 }
 
 impl LogQueue {
@@ -36,6 +38,11 @@ impl LogQueue {
         self.gathering.iter().any(|write| write.hard_state.is_some())
     }
 
+    /// Whether the current term and vote are on disk.
+    pub(crate) fn is_hard_state_durable(&self) -> bool {
+        !self.writes_hard_state && !self.has_queued_hard_state()
+    }
+
     /// Merges the queued writes, up to about `max_bytes`, into one job. Returns `None` if a write
     /// is in flight, or none is queued.
     pub(crate) fn next_write(&mut self, max_bytes: usize, commit_index: Index) -> Option<LogJob> {
@@ -54,6 +61,7 @@ impl LogQueue {
             .count();
         let Write { hard_state, entries, token, then_send } =
             self.gathering.drain(..count).reduce(Write::merge)?;
+        self.writes_hard_state = hard_state.is_some();
         self.running = Some((token, then_send));
         Some(LogJob::Write { hard_state, entries, commit_index, token })
     }
@@ -63,6 +71,7 @@ impl LogQueue {
     pub(crate) fn complete(&mut self, token: WriteToken) -> Vec<Envelope> {
         let (running, then_send) = self.running.take().expect("only the write that runs completes");
         assert_eq!(running, token, "the write that runs completes");
+        self.writes_hard_state = false;
         then_send
     }
 }

@@ -7,6 +7,7 @@ mod files;
 mod lost_fields;
 #[cfg(feature = "serde")]
 mod msgpack;
+pub(crate) mod receipt;
 pub(crate) mod schema;
 pub(crate) mod sessions;
 mod snapshot;
@@ -18,9 +19,10 @@ pub use self::codec::Codec;
 pub(crate) use self::context::Effects;
 pub use self::context::{ClusterEvent, Context, Garbage, Notice, StateReplaced};
 pub use self::files::{FileId, FileInfo, SnapshotFiles};
+pub use self::receipt::Receipt;
 pub use self::schema::Shape;
 pub use self::sessions::{SessionId, Sessions};
-pub use self::snapshot::{SnapshotReader, SnapshotWriter};
+pub use self::snapshot::{SnapshotReader, SnapshotWriter, View};
 pub use self::state_machine::{Digest, StateMachine};
 #[cfg(feature = "serde")]
 pub use self::with_serde::{load_state, load_with_serde, save_state, save_with_serde};

@@ -120,8 +120,7 @@ struct Session {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Seen<'a> {
     New,
-    /// The command was already applied. The stored output is `None` if it could not be encoded, or
-    /// if a machine with its own storage already contained the command.
+    /// The command was already applied. The stored output is `None` if it could not be encoded.
     Applied(Option<&'a Bytes>),
     /// The session has expired, or has moved on to a later command. The command may have been
     /// applied before, and must not be applied now.

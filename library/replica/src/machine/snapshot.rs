@@ -4,6 +4,10 @@ use std::io::{self, Read, Write};
 
 use super::schema::Shape;
 
+/// A function that writes a snapshot from a database's read transaction: see
+/// [`StateMachine::view`](crate::StateMachine::view).
+pub type View = Box<dyn FnOnce(&mut SnapshotWriter<'_>) -> io::Result<()> + Send>;
+
 /// The writer that [`StateMachine::save`](crate::StateMachine::save) writes a snapshot to. In a
 /// running member, the output is buffered and checksummed.
 pub struct SnapshotWriter<'a> {

@@ -4,21 +4,23 @@
 use std::io;
 
 use bytes::Bytes;
-use tenure_raft::{ClusterTime, Index, Term};
+use tenure_raft::{ClusterTime, Term};
 
 use super::codec::Codec;
 use super::context::{ClusterEvent, Context};
 use super::files::SnapshotFiles;
+use super::receipt::Receipt;
 use super::schema::Shape;
 use super::sessions::Sessions;
-use super::snapshot::{SnapshotReader, SnapshotWriter};
+use super::snapshot::{SnapshotReader, SnapshotWriter, View};
 
 /// A deterministic state machine. Every member applies the same commands in the same order, so all
 /// have the same state.
 ///
 /// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and
 /// [`load`](Self::load). The macro `serde_snapshots!` generates the last two. The defaults of the
-/// other methods suit a small state in memory.
+/// other methods suit a small state in memory. For a state on disk, see
+/// [`HAS_DATABASE`](Self::HAS_DATABASE).
 ///
 /// The methods may block, but not through tokio: they are called within a runtime, where `block_on`
 /// and `blocking_send` panic.
@@ -77,6 +79,9 @@ pub trait StateMachine: Send + Sized + 'static {
 
     /// Replaces the whole state with a snapshot that [`save`](Self::save) wrote, possibly on
     /// another member. The method must read `input` to its end.
+    ///
+    /// [A database](Self::HAS_DATABASE) must replace its receipts too: in the same transaction as
+    /// its data, or after the data is durable. A load that a crash interrupts is then repeated.
     ///
     /// # Errors
     ///
@@ -175,7 +180,7 @@ pub trait StateMachine: Send + Sized + 'static {
     ///
     /// If a read fails, the method must return the error and leave the state unchanged. Apply then
     /// pauses while Raft continues, until a retry succeeds or the leader has sent a snapshot that
-    /// covers the command.
+    /// covers the command. With [a database](Self::HAS_DATABASE), an error stops the member.
     fn try_apply(
         &mut self,
         context: &mut Context<'_>,
@@ -184,9 +189,59 @@ pub trait StateMachine: Send + Sized + 'static {
         Ok(self.apply(context, command))
     }
 
-    /// The index of the last command that the machine's own storage contains, if it has storage.
-    fn applied_index(&self) -> Option<Index> {
-        None
+    // ---- A database -----------------------------------------------------------------------------
+
+    /// Whether the state is in a transactional database on this member's disk, such as SQLite or
+    /// redb. A later release cannot change this.
+    ///
+    /// The database then serves as the member's checkpoint, and is copied only for a follower or a
+    /// backup. The machine must implement [`begin`](Self::begin), [`commit`](Self::commit),
+    /// [`receipts`](Self::receipts), [`is_empty`](Self::is_empty), [`sync`](Self::sync) and
+    /// [`view`](Self::view). Its commands are applied on a background thread, with
+    /// [`try_apply`](Self::try_apply).
+    ///
+    /// An error from these methods stops the member, which drops the machine without a commit.
+    const HAS_DATABASE: bool = false;
+
+    /// Begins the transaction for a batch of entries. Commands and [upgrades](Self::on_upgrade) are
+    /// applied only within a transaction. [`state_hash`](Self::state_hash) may be called within one
+    /// too, and must then see its changes; all other methods and reads wait for the commit.
+    fn begin(&mut self) -> io::Result<()> {
+        Err(missing("begin"))
+    }
+
+    /// Stores `receipt`, deletes the receipts that it makes obsolete, and commits the transaction.
+    ///
+    /// The commit must be atomic, but need not be durable: a crash may undo the latest transactions
+    /// since [`sync`](Self::sync), whose entries are then applied again.
+    fn commit(&mut self, receipt: &Receipt) -> io::Result<()> {
+        Err(missing("commit"))
+    }
+
+    /// Returns the [`bytes`](Receipt::bytes) of all stored receipts, in any order.
+    fn receipts(&self) -> io::Result<Vec<Vec<u8>>> {
+        Err(missing("receipts"))
+    }
+
+    /// Whether the database has only the content of a newly created one. The method is called if
+    /// there are no receipts, because data that was not imported would never reach other members.
+    fn is_empty(&self) -> io::Result<bool> {
+        Err(missing("is_empty"))
+    }
+
+    /// Makes all committed transactions, and the last [`load`](Self::load), durable. The member
+    /// then deletes their entries from its log. Commands and reads wait meanwhile.
+    fn sync(&mut self) -> io::Result<()> {
+        Err(missing("sync"))
+    }
+
+    /// Opens a read transaction, and returns a function that writes everything that the transaction
+    /// sees, including the receipts, in the format of [`save`](Self::save).
+    ///
+    /// This method must be quick. The function runs on another thread while further commands are
+    /// applied, or is dropped without a call. If the function fails, the copy is retried later.
+    fn view(&self) -> io::Result<View> {
+        Err(missing("view"))
     }
 
     // ---- Unstable: incremental snapshots --------------------------------------------------------
@@ -375,6 +430,11 @@ pub trait StateMachine: Send + Sized + 'static {
     fn may_change_members(&self, credentials: Option<&[u8]>) -> bool {
         true
     }
+}
+
+fn missing(method: &str) -> io::Error {
+    let why = format!("a state machine with a database must implement `{method}`");
+    io::Error::new(io::ErrorKind::Unsupported, why)
 }
 
 /// The hashes of a state that was imported from etcd in a migration. The members compare their

@@ -155,7 +155,7 @@ impl Applier {
             }
             Some((_, Body::Cluster(_))) | None => false,
         };
-        if is_slow {
+        if is_slow || apply::needs_transaction::<M>(decoded.as_ref()) {
             self.slow_at = Some(shared.now);
             return Ok(None);
         }

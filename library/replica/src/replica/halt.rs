@@ -1,12 +1,12 @@
-//! The conditions that stop a member although no operation has failed.
+//! The conditions that stop a member although its own files are intact.
 
 use super::Replica;
 use crate::apply::NotUnderstood;
 use crate::identity::IdentityFault;
 use crate::machine::StateMachine;
-use crate::{Incompatible, OptionNames};
+use crate::{DatabaseError, Incompatible, OptionNames};
 
-/// The reason why a member must stop although no operation has failed.
+/// The reason why a member must stop although its own files are intact.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{}", self.message(&OptionNames::DEFAULT))]
 pub enum Halt {
@@ -20,6 +20,8 @@ pub enum Halt {
     Diverged,
     /// The members' states differ, and no quorum agrees on one of them.
     Disagreement,
+    /// A transaction of the state machine's database has failed.
+    Database(DatabaseError),
 }
 
 impl Halt {
@@ -30,6 +32,7 @@ impl Halt {
             Self::Identity(fault) => fault.message(names),
             Self::NotUnderstood(error) => error.to_string(),
             Self::Incompatible(error) => error.to_string(),
+            Self::Database(error) => error.to_string(),
             Self::Diverged => {
                 "the state of this member differs from the one that a quorum agrees on: its memory \
                  may be damaged, it was restored from another snapshot, or the state machine is \

@@ -8,8 +8,9 @@ use super::{Halt, Replica};
 use crate::apply::{ApplyDone, ApplyError};
 use crate::checkpoint::job::{CheckpointDone, CheckpointOutcome};
 use crate::identity::{GrantedClaim, Hello, Verdict};
+use crate::job::Job;
 use crate::log::job::LogDone;
-use crate::machine::StateMachine;
+use crate::machine::{Garbage, StateMachine};
 use crate::message::{Acknowledged, PeerMessage, TakeoverMessage};
 use crate::placement::types::PlacementMessage;
 
@@ -373,6 +374,7 @@ impl<M: StateMachine> Replica<M> {
             }
             CheckpointDone::Unavailable { to, last_included, unreadable } => {
                 self.storage.on_chunk_read(&mut self.shared, to);
+                self.storage.on_copy_lost(last_included);
                 if unreadable.is_some() {
                     self.storage.request_upkeep();
                 }
@@ -403,17 +405,24 @@ impl<M: StateMachine> Replica<M> {
                     self.storage.request_upkeep();
                 }
             }
+            CheckpointDone::Copy(done) => self.storage.on_copy_done(&self.shared, &done),
             CheckpointDone::RepairServed { to, response } => {
                 self.integrity.on_repair_served(&mut self.shared, to, response);
             }
         }
     }
 
-    /// Handles the result of a [`Job::Apply`](crate::Job::Apply). Entries that the worker has not
+    /// Handles the result of a [`Job::Apply`]. Entries that the worker has not
     /// applied are queued again.
     pub fn on_apply_done(&mut self, now: Time, done: ApplyDone<M>) {
         self.shared.observe(now);
         let ApplyDone { state, outcomes, effects, remaining, error } = done;
+        if let Some(ApplyError::Database(error)) = error {
+            // No read may see the rest of a failed transaction.
+            self.shared.push(Job::Discard(Garbage::new(state)));
+            self.halt = Some(Halt::Database(error));
+            return;
+        }
         self.replace_state(*state);
         self.applier.end_job(&mut self.shared, &mut self.slot, effects, remaining);
         let last_applied = outcomes.last().map(|outcome| outcome.id.index);
@@ -426,17 +435,17 @@ impl<M: StateMachine> Replica<M> {
         match error {
             Some(ApplyError::NotUnderstood(error)) => self.halt = Some(Halt::NotUnderstood(error)),
             Some(ApplyError::Unreadable { .. }) => self.pause_apply(),
-            None => {}
+            Some(ApplyError::Database(_)) | None => {}
         }
     }
 
-    /// Handles the result of a [`Job::MeasureSchedulingDelay`](crate::Job::MeasureSchedulingDelay),
+    /// Handles the result of a [`Job::MeasureSchedulingDelay`],
     /// in microseconds.
     pub fn on_scheduling_delay(&mut self, delay_us: u64) {
         self.placement.on_scheduling_delay(delay_us);
     }
 
-    /// Reports that a [`Job::SaveRecord`](crate::Job::SaveRecord) has finished.
+    /// Reports that a [`Job::SaveRecord`] has finished.
     pub fn on_record_saved(&mut self) {
         self.peers.on_record_saved();
     }

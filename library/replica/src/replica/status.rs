@@ -150,6 +150,12 @@ impl<M: StateMachine> Replica<M> {
         self.slot.machine()
     }
 
+    /// The last entry that [`machine`](Self::machine) reflects. After a start, a database may be
+    /// ahead of the entries that Raft knows to be applied.
+    pub fn machine_index(&self) -> Option<Index> {
+        self.slot.state().map(|state| state.applied_index.max(state.database.stamp.index))
+    }
+
     /// Whether the state certainly contains everything that this member exposed to clients before
     /// this start. After a crash, the stored commit index can be behind the applied entries, so
     /// the member may need a leader to catch up.

@@ -8,6 +8,7 @@
 mod checkpoints;
 mod chunk_reads;
 mod commit_index;
+mod copies;
 mod replica_reads;
 mod retention;
 
@@ -18,11 +19,12 @@ use tenure_raft::{
 use self::checkpoints::Checkpoints;
 use self::chunk_reads::ChunkReads;
 use self::commit_index::CommitIndex;
+use self::copies::Copies;
 use self::replica_reads::ReplicaReads;
 use self::retention::Retention;
 use super::shared::Shared;
 use crate::Options;
-use crate::checkpoint::job::CheckpointJob;
+use crate::checkpoint::job::{CheckpointJob, CopyDone};
 use crate::disk_space::DiskSpace;
 use crate::job::Job;
 use crate::log::job::LogJob;
@@ -42,6 +44,7 @@ pub(super) struct Storage<M> {
     replica_reads: ReplicaReads,
     retention: Retention,
     checkpoints: Checkpoints<M>,
+    copies: Copies,
     chunk_reads: ChunkReads<M>,
     install: Option<Install<M>>,
     space: DiskSpace,
@@ -85,6 +88,7 @@ impl<M: StateMachine> Storage<M> {
             replica_reads: ReplicaReads::default(),
             retention: Retention::new(log_size),
             checkpoints: Checkpoints::new(state, schema),
+            copies: Copies::default(),
             chunk_reads: ChunkReads::new(),
             install: None,
             space: DiskSpace::default(),
@@ -115,6 +119,7 @@ impl<M: StateMachine> Storage<M> {
             .next_deadline(options)
             .min(self.checkpoints.next_deadline())
             .min(self.commit_index.due_at())
+            .min(self.copies.next_deadline())
     }
 
     /// Records an applied entry, with the size of the state before and after it.
@@ -240,7 +245,9 @@ impl<M: StateMachine> Storage<M> {
     }
 
     pub(super) fn is_checkpoint_due(&self, shared: &Shared<M>, slot: &Slot<M>) -> bool {
-        !self.is_installing() && self.checkpoints.is_due(shared, slot, &self.space)
+        !self.is_installing()
+            && !self.copies.delays_checkpoint()
+            && self.checkpoints.is_due(shared, slot, &self.space)
     }
 
     /// Starts the checkpoint that is due. With `withholds_damaged`, followers may be sent that
@@ -255,7 +262,7 @@ impl<M: StateMachine> Storage<M> {
         if self.space.is_urgent(shared.now) {
             self.space.on_urgent(shared.now, &shared.options);
         }
-        self.checkpoints.take_checkpoint(shared, slot, withholds_damaged);
+        self.checkpoints.take_checkpoint(shared, slot, self.copies.ids(), withholds_damaged);
     }
 
     /// Reports a durable checkpoint to Raft, and compacts the log. `saved` is the copy of the state
@@ -293,7 +300,7 @@ impl<M: StateMachine> Storage<M> {
     }
 
     pub(super) fn hold_checkpoint(&mut self, node: &Node, index: Index) -> Option<EntryId> {
-        self.checkpoints.hold(node, index)
+        self.checkpoints.hold(node, index).filter(|&held| self.make_sendable(node, held))
     }
 
     pub(super) fn release_checkpoint(&mut self) {
@@ -324,6 +331,48 @@ impl<M: StateMachine> Storage<M> {
     /// sent to the leader.
     pub(super) fn maintain_files(&mut self, shared: &Shared<M>, slot: &Slot<M>) -> Option<Repair> {
         self.checkpoints.maintain_files(shared, slot)
+    }
+
+    // ---- A database -----------------------------------------------------------------------------
+
+    /// Whether entries must wait before they are applied to a database. Like the stored commit
+    /// index, a receipt proves a commit after a restart, so the term is stored first.
+    pub(super) fn blocks_transactions(&self) -> bool {
+        M::HAS_DATABASE && !self.log.is_hard_state_durable()
+    }
+
+    /// Whether the checkpoint can be read for a follower or a backup. If it lacks a copy of the
+    /// database, one is made, and the reader must ask again.
+    pub(super) fn make_sendable(&mut self, node: &Node, checkpoint: EntryId) -> bool {
+        !M::HAS_DATABASE || self.copies.request(node, checkpoint)
+    }
+
+    /// Removes the copies of the database that have no readers, and begins a requested copy.
+    pub(super) fn maintain_copies(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
+        if !M::HAS_DATABASE {
+            return;
+        }
+        self.copies.remove_unused(shared, &self.checkpoints.in_use(&shared.node));
+        let Some(state) = slot.state() else { return };
+        if self.copies.is_due(shared.now) && !self.is_installing() {
+            if state.has_stored(shared.node.log().snapshot().last_included.index.next()) {
+                self.checkpoints.request();
+            } else {
+                self.copies.begin(shared, slot);
+            }
+        }
+    }
+
+    pub(super) fn on_copy_done(&mut self, shared: &Shared<M>, done: &CopyDone) {
+        self.copies.on_done(shared, done);
+        self.space.on_reserve_used();
+        if let CopyDone::Written { len_bytes, .. } = done {
+            self.retention.on_database_copied(*len_bytes);
+        }
+    }
+
+    pub(super) fn on_copy_lost(&mut self, checkpoint: EntryId) {
+        self.copies.forget(checkpoint);
     }
 
     // ---- Sending snapshots ----------------------------------------------------------------------

@@ -33,6 +33,7 @@ impl<M: StateMachine> Replica<M> {
         // These steps may lend the state machine to a worker, so they wait until the caller has
         // taken all other jobs: it needs the machine to serve the read replies.
         if !self.shared.has_jobs() && self.halt.is_none() {
+            self.storage.maintain_copies(&mut self.shared, &mut self.slot);
             self.checkpoint_if_due();
             self.storage.begin_install(&mut self.shared, &mut self.slot);
             self.apply_slow_entries();
@@ -104,7 +105,9 @@ impl<M: StateMachine> Replica<M> {
                 self.storage.read_log(&mut self.shared, to, job);
             }
             Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
-                if !self.takeover.may_send_snapshot(&mut self.shared, self.slot.cluster(), to) {
+                if !self.takeover.may_send_snapshot(&mut self.shared, self.slot.cluster(), to)
+                    || !self.storage.make_sendable(&self.shared.node, last_included)
+                {
                     return self.shared.node.on_snapshot_unavailable(
                         self.shared.now,
                         to,
@@ -215,8 +218,9 @@ impl<M: StateMachine> Replica<M> {
     /// The time at which a slow entry can be handed to the apply worker.
     pub(super) fn next_apply_deadline(&self) -> Time {
         let Some(at) = self.applier.slow_at() else { return Time::NEVER };
-        let must_wait =
-            self.slot.state().is_none() || self.storage.blocks_apply(&self.shared, &self.slot);
+        let must_wait = self.slot.state().is_none()
+            || self.storage.blocks_apply(&self.shared, &self.slot)
+            || self.storage.blocks_transactions();
         if must_wait { Time::NEVER } else { at }
     }
 

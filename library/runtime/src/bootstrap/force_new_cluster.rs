@@ -49,8 +49,9 @@ pub(super) async fn remove_other_members<M: StateMachine>(
     record.fault = None;
     record.save(member_disk)?;
     let written = forced.write();
-    if matches!(written, Err(RecoveryError::DiskFull { .. })) {
+    if matches!(written, Err(RecoveryError::DiskFull { .. })) && !M::HAS_DATABASE {
         // The error says that nothing has changed, so no later start may complete the recovery.
+        // But a database has the uncommitted entries by now.
         before.save(member_disk)?;
     }
     let state = written?;

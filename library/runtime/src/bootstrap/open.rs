@@ -229,6 +229,10 @@ pub(crate) async fn open<M: StateMachine>(
     replaced: Option<&History>,
 ) -> Result<Opened<M>, StartError> {
     check_format(options)?;
+    if !options.is_bootstrapped() {
+        // A refused start must not leave a data directory, which would prevent an import.
+        State::check_unused(&machine).map_err(RecoveryError::from)?;
+    }
     let new = match (options.is_bootstrapped(), options.join_existing) {
         (true, true) => rejoiner_record::<M>(options, &endpoint.tls).await?,
         (true, false) => None,

@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use std::sync::Weak;
 
 use tenure_raft::{Entry, EntryId, Index, NodeId, Snapshot, SnapshotChunk};
-use tenure_replica::{CheckpointDone, CheckpointJob, LogJob, Position, Replica, StateMachine};
+use tenure_replica::{
+    CheckpointDone, CheckpointJob, CopyDone, LogJob, Position, Replica, StateMachine,
+};
 use tokio::sync::oneshot;
 
 /// The maximum size of a checkpoint chunk, and the size limit of one read of log entries.
@@ -137,6 +139,12 @@ impl Backup {
             &CheckpointDone::Taken { ref snapshot, position, is_complete, .. } => {
                 self.newest =
                     Some(Taken { last_included: snapshot.last_included, position, is_complete });
+                return;
+            }
+            CheckpointDone::Copy(CopyDone::NotWritten { .. }) => {
+                if let Some(request) = self.request.take_if(|request| request.offset == 0) {
+                    let _ = request.reply.send(None);
+                }
                 return;
             }
             CheckpointDone::Loaded { to, snapshot, chunk } if *to == own_id => {

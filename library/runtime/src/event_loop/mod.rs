@@ -30,8 +30,8 @@ use tenure_replica::identity::IdentityFault;
 use tenure_replica::invariants::{self, Summary};
 use tenure_replica::takeover::{self, Settlement};
 use tenure_replica::{
-    ChangeApplied, ChangeFailure, Halt, Job, LogDone, LogJob, Notice, OptionNames, Replica, Reply,
-    RequestId, StateMachine,
+    ApplyError, ChangeApplied, ChangeFailure, Halt, Job, LogDone, LogJob, Notice, OptionNames,
+    Replica, Reply, RequestId, StateMachine,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -248,7 +248,7 @@ impl<M: StateMachine> EventLoop<M> {
                 self.replica.on_checkpoint_done(now, outcome);
             }
             Returned::Apply(done) => {
-                if let Some(error) = &done.error
+                if let Some(error @ ApplyError::Unreadable { .. }) = &done.error
                     && let Some(times) = self.apply_errors.record()
                 {
                     tracing::warn!(%error, times, "apply is paused");

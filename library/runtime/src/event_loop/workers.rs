@@ -13,7 +13,8 @@ use tenure_disk::{AnyDisk, Disk, lacks_space};
 use tenure_net::ReasonThrottle;
 use tenure_replica::{
     ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, CheckpointOutcome, CheckpointWorker,
-    Garbage, Identity, IdentityError, LogDone, LogJob, LogWorker, MemberRecord, StateMachine,
+    CopyDone, Garbage, Identity, IdentityError, LogDone, LogJob, LogWorker, MemberRecord,
+    StateMachine,
 };
 use tenure_wal::WalError;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -264,6 +265,8 @@ async fn run_checkpoints<M: StateMachine>(
         let outcome = worker.run(job).map_err(|error| error.to_string())?;
         if let CheckpointDone::Taken { .. } = outcome.done {
             metrics.snapshot_seconds.observe(started.elapsed().as_secs_f64());
+        } else if let CheckpointDone::Copy(CopyDone::Written { len_bytes, .. }) = outcome.done {
+            tracing::info!(bytes = len_bytes, took = ?started.elapsed(), "copied the database");
         }
         if let Some(failure) = failure_of(&outcome.done)
             && let Some(times) = failures.record(failure.clone())
@@ -290,7 +293,11 @@ fn failure_of(done: &CheckpointDone) -> Option<String> {
         | CheckpointDone::Scrubbed { damage: Some(why), .. } => {
             Some(format!("cannot read a checkpoint; will rewrite it: {why}"))
         }
+        CheckpointDone::Copy(CopyDone::NotWritten { why }) => {
+            Some(format!("cannot copy the database for a follower or a backup: {why}"))
+        }
         CheckpointDone::Taken { .. }
+        | CheckpointDone::Copy(_)
         | CheckpointDone::Loaded { .. }
         | CheckpointDone::Unavailable { unreadable: None, .. }
         | CheckpointDone::Stored { .. }

@@ -1,44 +1,37 @@
-//! Tests of state machines that are slow or large, or that have their own storage.
+//! Tests of state machines that are slow or large.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use tenure_runtime::{
-    Context, Index, SnapshotReader, SnapshotWriter, StateMachine, load_with_serde, save_with_serde,
+    Context, SnapshotReader, SnapshotWriter, StateMachine, load_with_serde, save_with_serde,
 };
 
 use crate::cluster::{Cluster, eventually, in_time, propose, propose_until_compacted, read};
 
-/// A stand-in for a database, whose content survives a restart of the member.
+/// A stand-in for a disk that a state machine reads.
 #[derive(Default)]
 struct Disk {
-    /// The index of the last applied command, and the sum of all commands.
-    stored: Mutex<(u64, u64)>,
+    stored: Mutex<u64>,
     is_unreadable: AtomicBool,
     failed_reads: AtomicU64,
 }
 
 struct Stored(Arc<Disk>);
 
-impl Stored {
-    fn sum(&self) -> u64 {
-        self.0.stored.lock().unwrap().1
-    }
-}
-
 impl StateMachine for Stored {
     type Command = u64;
     type Output = u64;
 
-    fn apply(&mut self, context: &mut Context, amount: &u64) -> u64 {
+    fn apply(&mut self, _: &mut Context, amount: &u64) -> u64 {
         let mut stored = self.0.stored.lock().unwrap();
-        *stored = (context.index.0, stored.1 + amount);
-        stored.1
+        *stored += amount;
+        *stored
     }
 
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
-        save_with_serde::<(u64, u64)>(&*self.0.stored.lock().unwrap(), out)
+        save_with_serde::<u64>(&*self.0.stored.lock().unwrap(), out)
     }
 
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
@@ -57,31 +50,6 @@ impl StateMachine for Stored {
         }
         Ok(self.apply(context, amount))
     }
-
-    fn applied_index(&self) -> Option<Index> {
-        Some(Index(self.0.stored.lock().unwrap().0))
-    }
-}
-
-#[tokio::test]
-async fn machine_with_own_storage_applies_each_command_once_after_data_loss() {
-    let cluster = Cluster::with_snapshots(1);
-    let disk = Arc::new(Disk::default());
-    let mut member = cluster.start(0, Stored(disk.clone())).await;
-    let mut sum = propose_until_compacted(&member, 1).await;
-    for lost in ["nothing", "the last command", "everything"] {
-        let before = *disk.stored.lock().unwrap();
-        sum += 1;
-        assert_eq!(propose(&member, 1).await, sum);
-        member.stop(None).await.unwrap();
-        match lost {
-            "the last command" => *disk.stored.lock().unwrap() = before,
-            "everything" => *disk.stored.lock().unwrap() = (0, 0),
-            _ => {}
-        }
-        member = cluster.start(0, Stored(disk.clone())).await;
-        assert_eq!(read(&member, Stored::sum).await, sum, "after it has lost {lost}");
-    }
 }
 
 #[tokio::test]
@@ -93,7 +61,7 @@ async fn a_command_waits_until_the_machine_can_read_its_disk() {
     disk.is_unreadable.store(true, SeqCst);
     let repair = async {
         eventually(async || (disk.failed_reads.load(SeqCst) >= 2).then_some(())).await;
-        assert_eq!(disk.stored.lock().unwrap().1, 1);
+        assert_eq!(*disk.stored.lock().unwrap(), 1);
         disk.is_unreadable.store(false, SeqCst);
     };
     assert_eq!(in_time(async { tokio::join!(member.propose(1), repair).0 }).await, Ok(2));

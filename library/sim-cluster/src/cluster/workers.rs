@@ -221,7 +221,7 @@ impl<W: Workload> Cluster<W> {
     fn checkpoint_job_us(&mut self, member: usize) -> Option<u64> {
         let job = self.members[member].process.as_ref()?.replica.next_checkpoint_task()?;
         let (is_target, syncs) = match job {
-            CheckpointTask::Take(_) => (false, 3),
+            CheckpointTask::Take(_) | CheckpointTask::Copy => (false, 3),
             CheckpointTask::Install(_) => (true, 3),
             CheckpointTask::Store if self.nemesis.random.chance(CERTAIN_PPM / 16) => (true, 1),
             CheckpointTask::Store | CheckpointTask::Other => (false, 0),
@@ -262,6 +262,7 @@ fn handled_bytes<W: Workload>(done: &CheckpointDone, replica: &W::Replica) -> u6
         | CheckpointDone::Damaged { .. }
         | CheckpointDone::Unavailable { .. }
         | CheckpointDone::CannotFollow { .. }
+        | CheckpointDone::Copy(_)
         | CheckpointDone::Scrubbed { .. }
         | CheckpointDone::RepairServed { .. }
         | CheckpointDone::Reserved { .. } => 0,

@@ -228,6 +228,7 @@ impl<M> fmt::Display for ShownCheckpointJob<'_, M> {
                 write!(f, "install {}", snapshot.last_included)
             }
             CheckpointJob::Reserve { bytes } => write!(f, "reserve {bytes}"),
+            CheckpointJob::Copy(_) => write!(f, "copy the database"),
             CheckpointJob::Scrub => write!(f, "scrub"),
             CheckpointJob::ServeRepair { to, .. } => write!(f, "serve a repair for {to}"),
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use tenure_raft::{ClusterTime, Index};
+use tenure_raft::ClusterTime;
 use tenure_replica::{
     Context, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
     load_with_serde, save_with_serde, serde_snapshots,
@@ -198,8 +198,7 @@ fn a_timer_that_does_not_advance_is_found() {
 }
 
 /// A state machine that uses the optional methods: a timer, slow commands, incremental snapshots
-/// and a state hash. With `FORKS` it implements `fork`; otherwise it reports its applied index,
-/// like a state machine with its own storage.
+/// and a state hash. With `FORKS` it implements `fork`.
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Journal<const FORKS: bool> {
     /// The value of each command, by the index of its entry.
@@ -245,10 +244,6 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
 
     fn is_slow(&self, command: &Option<u64>) -> bool {
         command.is_some_and(|value| value % 3 == 0)
-    }
-
-    fn applied_index(&self) -> Option<Index> {
-        (!FORKS).then_some(Index(self.cursor() as u64))
     }
 
     fn cursor(&self) -> u128 {

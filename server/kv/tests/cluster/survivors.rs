@@ -161,7 +161,8 @@ fn restore_fails_if_the_state_does_not_fit_on_disk() {
     disk.set_capacity_bytes(Some(10));
     let mut store = Store::new();
     store.apply_nothing(1);
-    let checkpoint = FirstCheckpoint::import(disk, Kv::new(store), Term(0)).expect("it is empty");
+    let checkpoint =
+        FirstCheckpoint::import(disk, Kv::new(store), Term(0), 0).expect("it is empty");
     let result = checkpoint.write(Configuration::from_voters([id(1)]));
     assert!(matches!(result, Err(RecoveryError::DiskFull { .. })), "{result:?}");
 }

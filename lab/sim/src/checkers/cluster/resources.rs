@@ -86,6 +86,7 @@ impl Queued {
                 | CheckpointJob::Load { .. }
                 | CheckpointJob::Install { .. }
                 | CheckpointJob::Scrub
+                | CheckpointJob::Copy(_)
                 | CheckpointJob::ServeRepair { .. }
                 | CheckpointJob::Reserve { .. } => queued.checkpoint_jobs += 1,
             }

@@ -13,7 +13,7 @@ use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
 use crate::checkpoint::files::{DataFile, segment_name};
 use crate::checkpoint::job::CheckpointDone;
 use crate::checkpoint::manifest::Manifest;
-use crate::checkpoint::part::{PartError, SegmentReader};
+use crate::checkpoint::part::{Header, PartError, SegmentReader};
 use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
 use crate::checkpoint::stream::{HEADER_BYTES, decode_header};
 use crate::data_dir::INCOMING_FILE;
@@ -150,6 +150,10 @@ impl<D: Disk> CheckpointWorker<D> {
             segments: Vec::new(),
             files,
         });
+        if M::HAS_DATABASE {
+            self.load_copy(state)?;
+            self.remove_copies(&[])?;
+        }
         self.forget_incoming()
     }
 
@@ -167,13 +171,14 @@ impl<D: Disk> CheckpointWorker<D> {
         else {
             return Ok(CheckpointDone::Damaged { last_included });
         };
-        let (since, cursor) = match SegmentReader::new(&file, len_bytes).verify() {
-            Ok((since, last)) if last.applied_index == last_included.index => (since, last.cursor),
-            Ok(_) | Err(PartError::Damaged(_)) => {
-                return Ok(CheckpointDone::Damaged { last_included });
-            }
-            Err(error) => return Err(not_loaded(error, &path)),
-        };
+        let (since, Header { cursor, stamp, .. }) =
+            match SegmentReader::new(&file, len_bytes).verify::<M>() {
+                Ok((since, last)) if last.applied_index == last_included.index => (since, last),
+                Ok(_) | Err(PartError::Damaged(_)) => {
+                    return Ok(CheckpointDone::Damaged { last_included });
+                }
+                Err(error) => return Err(not_loaded(error, &path)),
+            };
         // An incremental checkpoint is appended to the segments of this member's newest checkpoint.
         let own = if since.is_some() { self.checkpoints.last() } else { None };
         let (mut segments, mut files) =
@@ -187,7 +192,7 @@ impl<D: Disk> CheckpointWorker<D> {
         files.sort_unstable_by_key(|file| file.id);
         // A fork is loaded before the checkpoint is published, so that a checkpoint that fails to
         // load replaces nothing. A machine without forks is loaded afterwards: it cannot be rolled
-        // back if the disk is full, and its own storage must not be ahead of the checkpoints after
+        // back if the disk is full, and its database must not be ahead of the checkpoints after
         // a crash.
         if state.is_fork {
             self.open_files(&mut state.machine, &files)?;
@@ -196,6 +201,9 @@ impl<D: Disk> CheckpointWorker<D> {
                 .map_err(|error| not_loaded(error, &path))?;
         }
         file.sync().map_err(fault("sync", path))?;
+        if M::HAS_DATABASE {
+            state.database.allow_replacement(&mut state.machine, stamp)?;
+        }
         segments.push(Segment { last_included, cursor, len_bytes, crc });
         self.publish(
             INCOMING_FILE,
@@ -214,6 +222,10 @@ impl<D: Disk> CheckpointWorker<D> {
                 }
                 fault => fault,
             })?;
+        }
+        if M::HAS_DATABASE {
+            self.load_copy(state)?;
+            self.remove_copies(&[])?;
         }
         Ok(CheckpointDone::Installed { last_included })
     }

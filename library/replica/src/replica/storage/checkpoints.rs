@@ -103,19 +103,20 @@ impl<M: StateMachine> Checkpoints<M> {
             unsaved_bytes: slot.unsaved_bytes(),
             now: shared.now,
         };
-        // After a restart, a machine with its own storage may be ahead of the log that has been
-        // replayed.
+        // After a restart, a database may be ahead of the log that has been replayed.
         self.schedule.is_due(state.applied_index, due, &shared.options)
             && !state.has_stored(state.applied_index.next())
     }
 
     // ---- Taking a checkpoint --------------------------------------------------------------------
 
-    /// Starts a checkpoint of the applied state.
+    /// Starts a checkpoint of the applied state. The `copied` checkpoints have a copy of the
+    /// database, whose removal would take too long while the worker has the state.
     pub(super) fn take_checkpoint(
         &mut self,
         shared: &mut Shared<M>,
         slot: &mut Slot<M>,
+        copied: Vec<EntryId>,
         withholds_damaged: bool,
     ) {
         let snapshot = shared.node.log().applied_snapshot();
@@ -126,7 +127,7 @@ impl<M: StateMachine> Checkpoints<M> {
         );
         assert!(self.saved.is_none(), "the files of the last checkpoint were adopted");
         self.schedule.begin(state.applied_index);
-        let sent = shared.node.snapshots_sent().chain(self.held).collect();
+        let sent = [self.in_use(&shared.node), copied].concat();
         self.needs_checkpoint = false;
         let damaged = std::mem::take(&mut self.damaged).into_iter().collect();
         let job = CheckpointJob::Take { snapshot, state, sent, damaged, withholds_damaged };
@@ -161,6 +162,11 @@ impl<M: StateMachine> Checkpoints<M> {
             self.schedule.request();
         }
         self.held
+    }
+
+    /// The checkpoints that a follower or a backup is reading.
+    pub(super) fn in_use(&self, node: &Node) -> Vec<EntryId> {
+        node.snapshots_sent().chain(self.held).collect()
     }
 
     pub(super) fn release(&mut self) {

@@ -25,6 +25,8 @@ pub(super) struct Retention {
     /// Whether more entries are kept than usual, because a lagging read replica needs them.
     is_held_for_replica: bool,
     archived: BackupProgress,
+    /// The size of the last copy of the state machine's database, in bytes.
+    database_bytes: u64,
 }
 
 /// The last log indexes that the responsive followers no longer need.
@@ -52,6 +54,7 @@ impl Retention {
             is_log_held: false,
             is_held_for_replica: false,
             archived: BackupProgress::default(),
+            database_bytes: 0,
         }
     }
 
@@ -65,6 +68,10 @@ impl Retention {
 
     pub(super) fn on_applied(&mut self, index: Index, entry_bytes: u64) {
         self.log_size.add(index.0, entry_bytes);
+    }
+
+    pub(super) fn on_database_copied(&mut self, len_bytes: u64) {
+        self.database_bytes = len_bytes;
     }
 
     /// Restarts with an empty log after a snapshot that ends at `index`.
@@ -92,8 +99,8 @@ impl Retention {
         let usual = self.usual_start(&shared.options, space, covered);
         let Unneeded { by_voters, by_replicas } = Unneeded::up_to(usual, &shared.node);
         let is_short = space.is_short();
-        let max_held_bytes =
-            if is_short { 0 } else { shared.options.held_log_bytes(slot.size_bytes()) };
+        let state_bytes = slot.size_bytes().max(self.database_bytes);
+        let max_held_bytes = if is_short { 0 } else { shared.options.held_log_bytes(state_bytes) };
         let through = Index(self.log_size.start_of(covered, max_held_bytes).max(by_voters));
         self.is_log_held = through.0 < usual;
         let replica_bytes = max_held_bytes.min(shared.options.catch_up_bytes);

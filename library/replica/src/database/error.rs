@@ -1,0 +1,64 @@
+//! The errors of a state machine's database.
+
+use std::io;
+
+use tenure_raft::Index;
+
+/// The reason why a member cannot use its state machine's database. A database that is refused has
+/// not been changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DatabaseError {
+    /// A method of the state machine has failed, or has broken its contract.
+    #[error(
+        "the state machine's database failed in `{method}`: {why}. Remove the cause, and start \
+         this member again"
+    )]
+    Failed {
+        /// The name of the method.
+        method: &'static str,
+        /// The state machine's error message.
+        why: String,
+    },
+    /// The database has data, but no receipts.
+    #[error(
+        "the database has data that the cluster does not know. To replicate that data, create a \
+         new cluster with `import`. Any other new or restored member needs an empty database"
+    )]
+    NotImported,
+    /// A new or restored member, or an import, was given a database that has receipts.
+    #[error(
+        "the database belongs to a cluster, but the data directory is new. Use the data directory \
+         that belongs to the database, or an empty database. To import its data into a new \
+         cluster, delete its receipts first"
+    )]
+    InUse,
+    /// The database is empty, but the log no longer has all entries.
+    #[error(
+        "the database is empty, but this member had stored the entries up to {checkpoint} in it. \
+         Check its path. If it is lost, remove the member from the cluster, empty its data \
+         directory and add it again"
+    )]
+    Missing {
+        /// The database's last entry at the member's newest checkpoint.
+        checkpoint: Index,
+    },
+    /// The database's last entry is neither that of the checkpoint, nor a later entry of the log.
+    #[error(
+        "the database (at entry {found}) does not match this member's checkpoint (at entry \
+         {checkpoint}) and log: it belongs to another cluster or group, is a copy from another \
+         time, or has lost data after `sync`. Use the right database, or remove the member from \
+         the cluster, and add it again with an empty data directory and database"
+    )]
+    Mismatch {
+        /// The database's last entry, according to its receipts.
+        found: Index,
+        /// The database's last entry at the member's newest checkpoint.
+        checkpoint: Index,
+    },
+}
+
+/// Returns a function that converts the error of a state machine's method.
+pub(crate) fn failed(method: &'static str) -> impl Fn(io::Error) -> DatabaseError {
+    move |error| DatabaseError::Failed { method, why: error.to_string() }
+}

@@ -1,0 +1,123 @@
+//! The record that a state machine stores in its database with each transaction.
+//!
+//! ```text
+//! receipt = version:1 number:8 stamp replacement:stamp output… checksum:4
+//! stamp   = index:8 hash:8                   numbers are little endian
+//! output  = index:8 length:8 bytes
+//! ```
+
+use bytes::{Buf, BufMut, Bytes};
+use tenure_raft::{Entry, Index};
+
+const VERSION: u8 = 1;
+
+/// The record that a [database](crate::StateMachine::HAS_DATABASE) stores with each transaction.
+/// It identifies the cluster and the applied entries, and holds the outputs of client sessions.
+///
+/// In SQL, [`commit`](crate::StateMachine::commit) does this:
+///
+/// ```sql
+/// INSERT INTO receipts VALUES (:number, :bytes);
+/// DELETE FROM receipts WHERE number < :oldest_needed;
+/// COMMIT;
+/// ```
+///
+/// Receipts differ between members, so they must not affect outputs or the state hash.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// The receipt's key, which is above that of all stored receipts, and fits in an `i64`.
+    pub number: u64,
+    /// The receipt's opaque value: 45 bytes, plus the outputs of commands that have a session.
+    pub bytes: Vec<u8>,
+    /// The number of the oldest receipt that must be kept; at most `number`.
+    pub oldest_needed: u64,
+}
+
+/// The identity of a database's content: its last entry, and the hash of the log up to that entry.
+/// The default stands for an empty database.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Stamp {
+    pub(crate) index: Index,
+    pub(crate) hash: u64,
+}
+
+impl Stamp {
+    /// Returns the stamp after `entry`. The first few entries of a cluster have no `log_hash` yet,
+    /// and are identified by their timestamp.
+    pub(crate) fn after(entry: &Entry, log_hash: Option<u64>) -> Stamp {
+        Stamp { index: entry.id.index, hash: log_hash.unwrap_or(entry.time.0) }
+    }
+}
+
+/// The decoded [`Receipt::bytes`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct ReceiptBody {
+    pub(crate) number: u64,
+    pub(crate) stamp: Stamp,
+    /// The stamp of a received snapshot that may overwrite this database.
+    pub(crate) replacement: Option<Stamp>,
+    /// The outputs that the transaction has stored in sessions, with the indexes of their entries.
+    pub(crate) outputs: Vec<(Index, Bytes)>,
+}
+
+impl ReceiptBody {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = vec![VERSION];
+        out.put_u64_le(self.number);
+        for stamp in [self.stamp, self.replacement.unwrap_or_default()] {
+            out.put_u64_le(stamp.index.0);
+            out.put_u64_le(stamp.hash);
+        }
+        for (index, output) in &self.outputs {
+            out.put_u64_le(index.0);
+            out.put_u64_le(output.len() as u64);
+            out.put_slice(output);
+        }
+        out.put_u32_le(crc32c::crc32c(&out));
+        out
+    }
+
+    /// Returns `None` if the bytes are damaged, or have another format.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<ReceiptBody> {
+        let (body, checksum) = bytes.split_last_chunk()?;
+        if crc32c::crc32c(body).to_le_bytes() != *checksum {
+            return None;
+        }
+        let mut input = body.strip_prefix(&[VERSION])?;
+        let number = input.try_get_u64_le().ok()?;
+        let stamp = take_stamp(&mut input)?;
+        let replacement = Some(take_stamp(&mut input)?).filter(|it| *it != Stamp::default());
+        let mut outputs = Vec::new();
+        while !input.is_empty() {
+            let index = Index(input.try_get_u64_le().ok()?);
+            let length = usize::try_from(input.try_get_u64_le().ok()?).ok()?;
+            outputs.push((index, Bytes::copy_from_slice(input.split_off(..length)?)));
+        }
+        Some(ReceiptBody { number, stamp, replacement, outputs })
+    }
+}
+
+fn take_stamp(input: &mut &[u8]) -> Option<Stamp> {
+    Some(Stamp { index: Index(input.try_get_u64_le().ok()?), hash: input.try_get_u64_le().ok()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receipt_is_decoded_whole_or_not_at_all() {
+        let stamp = Stamp { index: Index(7), hash: 8 };
+        let outputs = vec![(Index(6), Bytes::new()), (Index(7), "output".into())];
+        let body = ReceiptBody { number: 3, stamp, replacement: Some(stamp), outputs };
+        let bytes = body.encode();
+        assert_eq!(ReceiptBody::decode(&bytes), Some(body));
+        for at in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 1;
+            assert_eq!(ReceiptBody::decode(&flipped), None);
+            assert_eq!(ReceiptBody::decode(&bytes[..at]), None);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Creates a cluster from a state that already exists.
+
+use tenure_raft::Term;
+use tenure_replica::{FirstCheckpoint, StateMachine};
+
+use crate::bootstrap::open::restore_member;
+use crate::error::{OptionsError, StartError};
+use crate::options::Options;
+
+/// Creates the data directory of a new cluster of one member, whose first state is that of
+/// `machine`. Start the member as usual, and then [add](crate::Member::add_member) the others,
+/// which receive the state from it.
+///
+/// [A database](StateMachine::HAS_DATABASE) is not copied: it gets a receipt, and becomes the
+/// member's own. Nothing else may write to it from then on.
+///
+/// ```
+/// # use tenure_runtime::{Member, Options, StateMachine};
+/// # async fn run<M: StateMachine>(open: fn() -> M) -> Result<(), Box<dyn std::error::Error>> {
+/// let options = Options::new("a", "a.data", "a=http://10.0.0.1:7000");
+/// tenure_runtime::import(&options, open()).await?;
+/// let member = Member::start(options, open()).await?;
+/// member.add_member("http://10.0.0.2:7000").await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+///
+/// Fails if the options name further members, if the directory already holds a member's data, or if
+/// the database belongs to a cluster. An interrupted import can be repeated.
+pub async fn import<M: StateMachine>(options: &Options, machine: M) -> Result<(), StartError> {
+    options.check()?;
+    // Several founders would each bring their own copy, and nothing could prove them equal.
+    if options.founders()?.others_urls().next().is_some() {
+        let rule = "an import creates a cluster of one member: add the others after its start";
+        return Err(OptionsError::Invalid(rule).into());
+    }
+    let own = options.clone();
+    let id = options.host.random();
+    let load = async move |disk| Ok(FirstCheckpoint::import(disk, machine, Term(0), id)?);
+    options.host.off_thread(async move { restore_member(&own, id, load).await }).await
+}
