@@ -14,6 +14,7 @@ use tenure_sim_cluster::history::History;
 use tenure_sim_cluster::{AnyReplica, AnyReply, Hosted, Launch, Random};
 
 use crate::checker::Checker;
+use crate::directory::MemberDirectory;
 use crate::reference::{Reference, Subject, Testable, View};
 use crate::report::{Report, Violation, stopped};
 
@@ -54,6 +55,8 @@ pub(crate) trait Application {
     /// Checks the conditions for ending a run: the state machine has no overdue timer and, in an
     /// upgrade test, the cluster has reached the new release's feature level.
     fn check_at_rest(&self) -> Result<(), Violation>;
+    /// The directory of a member's database.
+    fn directory(&mut self, member: NodeId) -> &mut MemberDirectory;
     /// The statistics of the run.
     fn report(&mut self) -> &mut Report;
 }
@@ -90,6 +93,7 @@ pub(crate) struct Clients<'a, Old: Testable, New: Testable> {
     session_commands: Vec<(SessionId, Bytes)>,
     /// For each member that has started, whether its last process ran the old release.
     was_old: BTreeMap<NodeId, bool>,
+    directories: BTreeMap<NodeId, MemberDirectory>,
     report: Report,
 }
 
@@ -99,6 +103,7 @@ impl<'a, Old: Testable, New: Testable> Clients<'a, Old, New> {
             checker: Checker::new(old, new),
             session_commands: Vec::new(),
             was_old: BTreeMap::new(),
+            directories: BTreeMap::new(),
             report: Report::default(),
         }
     }
@@ -130,7 +135,7 @@ impl<'a, Old: Testable, New: Testable> Clients<'a, Old, New> {
             (Reply::Write(Err(Failure::OutputLost)), Some(pending)) => {
                 let command = New::Command::decode(&pending.command).map_err(stopped(id))?;
                 let why = format!(
-                    "a retry of {command:?} cannot decode the output that its session has stored"
+                    "a retry of {command:?} does not get the output that its session has stored"
                 );
                 return Err(if self.checker.old.is_some() {
                     Violation::Upgrade(format!(
@@ -183,13 +188,15 @@ impl<Old: Testable, New: Testable> Application for Clients<'_, Old, New> {
             launch.start.options.feature_level = FeatureLevel(Old::FEATURE_LEVEL);
         }
         let front_end = FrontEnd { is_old, is_limited: may_roll_back, ..FrontEnd::default() };
+        let path = self.directory(id).reopen().to_owned();
         let process = if is_old {
-            let (replica, workers) = launch.recover((self.old().subject.new)())?;
+            let (replica, workers) = launch.recover((self.old().subject.open)(&path))?;
             Process::new(replica, workers, front_end)
         } else {
-            let (replica, workers) = launch.recover((self.checker.new.subject.new)())?;
+            let (replica, workers) = launch.recover((self.checker.new.subject.open)(&path))?;
             Process::new(replica, workers, front_end)
         };
+        self.directory(id).after_sync();
         match (self.was_old.insert(id, is_old), is_old) {
             (Some(true), false) => self.report.upgrades += 1,
             (Some(false), true) => self.report.rollbacks += 1,
@@ -303,6 +310,10 @@ impl<Old: Testable, New: Testable> Application for Clients<'_, Old, New> {
         if is_upgrading { Err(Violation::Stuck) } else { Ok(()) }
     }
 
+    fn directory(&mut self, member: NodeId) -> &mut MemberDirectory {
+        self.directories.entry(member).or_insert_with(|| MemberDirectory::new(New::HAS_DATABASE))
+    }
+
     fn report(&mut self) -> &mut Report {
         &mut self.report
     }
@@ -331,10 +342,10 @@ fn check_state<M: Testable>(
 ) -> Result<(), Violation> {
     let replica = downcast::<M>(&mut *process.replica);
     let applied = replica.node().log().last_applied();
-    if let Some(machine) = replica.machine()
+    if let Some((machine, index)) = replica.machine().zip(replica.machine_index())
         && process.front_end.compared != Some(applied)
     {
-        reference.check_state(replica.node().id(), applied, machine)?;
+        reference.check_state(replica.node().id(), index, machine)?;
         process.front_end.compared = Some(applied);
     }
     Ok(())

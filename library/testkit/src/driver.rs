@@ -7,10 +7,12 @@ use std::convert::Infallible;
 
 use tenure_disk::Crash;
 use tenure_raft::{Event as RaftEvent, Index, NodeId};
-use tenure_replica::{RecoveryError, RequestId};
+use tenure_replica::{CheckpointDone, RecoveryError, RequestId};
 use tenure_sim_cluster::history::History;
 use tenure_sim_cluster::observation::{Fault, Observation};
-use tenure_sim_cluster::{AnyReplica, AnyReply, Cluster, Launch, Process, Random, Workload};
+use tenure_sim_cluster::{
+    AnyReplica, AnyReply, CheckpointTask, Cluster, Launch, Process, Random, Workload,
+};
 
 use crate::clients::{Application, FrontEnd};
 use crate::plan::{self, ELECTION_TIMEOUT_US, REQUEST_TIMEOUT_US};
@@ -226,8 +228,23 @@ impl Workload for Driver<'_> {
     ) {
         let report = self.application.report();
         match *observation {
-            Observation::Crashed { crash: Crash::Process, .. } => report.crashes += 1,
-            Observation::Crashed { crash: Crash::Power, .. } => report.power_losses += 1,
+            Observation::Crashed { member, crash, .. } => {
+                match crash {
+                    Crash::Process => report.crashes += 1,
+                    Crash::Power => report.power_losses += 1,
+                }
+                self.application.directory(member).on_crash(crash == Crash::Power);
+            }
+            Observation::CheckpointJobBegun {
+                member,
+                job: CheckpointTask::Take(_) | CheckpointTask::Install(_),
+                ..
+            } => self.application.directory(member.replica.node().id()).before_sync(),
+            Observation::CheckpointJobDone {
+                member,
+                done: CheckpointDone::Taken { .. } | CheckpointDone::Installed { .. },
+                ..
+            } => self.application.directory(member).after_sync(),
             Observation::Cut { repeats: 0, .. } => report.partitions += 1,
             Observation::ChangeCompleted { outcome: Ok(_), .. }
             | Observation::MembersProposed { result: Ok(_), .. } => report.membership_changes += 1,

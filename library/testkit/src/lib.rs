@@ -6,6 +6,7 @@
 
 mod checker;
 mod clients;
+mod directory;
 mod driver;
 mod plan;
 mod reference;

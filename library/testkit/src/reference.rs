@@ -4,12 +4,14 @@
 use std::any::Any;
 use std::fmt::Debug;
 use std::io;
+use std::path::Path;
 
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, Configuration, Entry, Index, NodeId, Payload};
-use tenure_replica::{Codec, SnapshotReader, State, StateMachine, command_bytes};
+use tenure_replica::{Codec, SnapshotReader, SnapshotWriter, State, StateMachine, command_bytes};
 use tenure_sim_cluster::Random;
 
+use crate::directory::Directory;
 use crate::report::{Violation, diff};
 
 /// The number of entries between two checks that the state machine's state survives `save` and
@@ -40,7 +42,7 @@ type Generate<M> = dyn Fn(&mut Random, &M) -> <M as StateMachine>::Command;
 /// The state machine under test: its constructor, its command generator, a function that extracts a
 /// comparable value from its state, and its invariants.
 pub(crate) struct Subject<M: StateMachine> {
-    pub(crate) new: Box<dyn Fn() -> M>,
+    pub(crate) open: Box<dyn Fn(&Path) -> M>,
     pub(crate) generate: Box<Generate<M>>,
     pub(crate) view: Function<M, Box<dyn View>>,
     pub(crate) invariants: Vec<(&'static str, Function<M, bool>)>,
@@ -51,6 +53,7 @@ pub(crate) struct Subject<M: StateMachine> {
 pub(crate) struct Reference<'a, M: StateMachine> {
     pub(crate) subject: &'a Subject<M>,
     state: State<M>,
+    directory: Directory,
     /// The result of each applied entry, by log index. Element 0 has the initial state.
     steps: Vec<Step<M::Output>>,
 }
@@ -66,14 +69,15 @@ struct Step<O> {
 
 impl<'a, M: Testable> Reference<'a, M> {
     pub(crate) fn new(subject: &'a Subject<M>) -> Self {
-        let state = State::new((subject.new)(), Index(0));
+        let directory = Directory::new(M::HAS_DATABASE);
+        let state = State::new((subject.open)(directory.path()), Index(0));
         let first = Step {
             command: None,
             time: ClusterTime(0),
             output: None,
             view: (subject.view)(state.machine()),
         };
-        Reference { subject, state, steps: vec![first] }
+        Reference { subject, state, directory, steps: vec![first] }
     }
 
     pub(crate) fn last_index(&self) -> Index {
@@ -112,12 +116,22 @@ impl<'a, M: Testable> Reference<'a, M> {
         let time = entry.time;
         let command =
             if let Payload::Command(bytes) = &entry.payload { command_bytes(bytes) } else { None };
+        let is_due = index.0.is_multiple_of(ROUND_TRIP_ENTRIES) || index.0 < ROUND_TRIP_ENTRIES;
+        let checks_database = is_due && M::HAS_DATABASE;
+        let level_before = self.feature_level();
+        let open_view = checks_database.then(|| self.state.machine().view());
         let output = self
             .state
             .replay(entry, before)
             .map_err(|error| Violation::Stopped(error.to_string()))?;
+        let uncommitted = checks_database.then(|| self.directory.copy_at(self.directory.capture()));
+        self.state.commit().map_err(|error| Violation::Stopped(error.to_string()))?;
         let view = (self.subject.view)(self.state.machine());
         self.steps.push(Step { command, time, output: output.and_then(Result::ok), view });
+        if let Some((open_view, uncommitted)) = open_view.zip(uncommitted) {
+            self.check_atomicity(&uncommitted)?;
+            self.check_isolation(open_view, level_before)?;
+        }
         if let Some((name, _)) =
             self.subject.invariants.iter().find(|(_, holds)| !holds(self.state.machine()))
         {
@@ -126,12 +140,39 @@ impl<'a, M: Testable> Reference<'a, M> {
         }
         // While the cluster is below this release's level, the checker tests its snapshots against
         // the previous release instead.
-        let is_due = index.0.is_multiple_of(ROUND_TRIP_ENTRIES) || index.0 < ROUND_TRIP_ENTRIES;
         if is_due && self.feature_level() == M::FEATURE_LEVEL {
             self.check_snapshot_of(self)
                 .map_err(|diff| Violation::Snapshot { entry: self.describe(index), diff })?;
         }
         Ok(())
+    }
+
+    /// Checks that a crash before the last commit, which has left `directory`, undoes that entry.
+    fn check_atomicity(&self, directory: &Directory) -> Result<(), Violation> {
+        let found = (self.subject.view)(&(self.subject.open)(directory.path()));
+        if self.steps.iter().rev().skip(1).any(|step| step.view.equals(&*found)) {
+            return Ok(());
+        }
+        let committed = self.view(self.last_index().previous());
+        let diff = diff(("committed", &committed), ("after the crash", &found));
+        Err(Violation::NotAtomic { entry: self.describe(self.last_index()), diff })
+    }
+
+    /// Checks that a view which was opened before the last entry does not see that entry.
+    fn check_isolation(
+        &self,
+        open_view: io::Result<tenure_replica::View>,
+        feature_level: u8,
+    ) -> Result<(), Violation> {
+        let mut bytes = Vec::new();
+        open_view
+            .and_then(|save| save(&mut SnapshotWriter::new(&mut bytes, feature_level)))
+            .map_err(|error| format!("the view fails: {error}"))
+            .and_then(|()| self.check_load(&bytes, feature_level, self.last_index().previous()))
+            .map_err(|diff| Violation::NotIsolated {
+                entry: self.describe(self.last_index()),
+                diff,
+            })
     }
 
     fn view(&self, index: Index) -> &dyn View {
@@ -146,14 +187,20 @@ impl<'a, M: Testable> Reference<'a, M> {
         writer: &Reference<'_, W>,
     ) -> Result<(), String> {
         let mut bytes = Vec::new();
-        let mut copy = (self.subject.new)();
         writer
             .state
             .save_machine(None, &mut bytes)
             .map_err(|error| format!("`save` fails: {error}"))?;
-        let loaded = copy.load(&mut SnapshotReader::new(&mut &bytes[..], writer.feature_level()));
+        self.check_load(&bytes, writer.feature_level(), self.last_index())
+    }
+
+    /// Checks that a snapshot loads into the state after the entry at `index`.
+    fn check_load(&self, mut bytes: &[u8], feature_level: u8, index: Index) -> Result<(), String> {
+        let directory = Directory::new(M::HAS_DATABASE);
+        let mut copy = (self.subject.open)(directory.path());
+        let loaded = copy.load(&mut SnapshotReader::new(&mut bytes, feature_level));
         loaded.map_err(|error| format!("`load` fails: {error}"))?;
-        let expected = self.view(self.last_index());
+        let expected = self.view(index);
         let loaded = (self.subject.view)(&copy);
         if expected.equals(&*loaded) {
             Ok(())

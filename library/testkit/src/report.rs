@@ -72,7 +72,7 @@ pub enum Violation {
     /// that has applied the same entries.
     #[error(
         "replicas disagree after {entry}, so `apply` is not deterministic (the order of a hash \
-         table? a clock? randomness?) or a snapshot has lost something\n{diff}"
+         table? a clock? randomness?) or a snapshot or a receipt has lost something\n{diff}"
     )]
     Diverged {
         /// The entry after which the difference was found.
@@ -86,6 +86,22 @@ pub enum Violation {
         /// The last entry that was applied before the snapshot.
         entry: String,
         /// The diff from the saved state to the loaded state, or the error of `save` or `load`.
+        diff: String,
+    },
+    /// A database has stored a part of a transaction before its commit.
+    #[error("a crash before `commit` does not undo {entry}, so it would be applied twice\n{diff}")]
+    NotAtomic {
+        /// The entry that was applied, but not committed.
+        entry: String,
+        /// The diff from the last committed state to the state of the reopened database.
+        diff: String,
+    },
+    /// A view of a database does not save the state in which it was opened.
+    #[error("a view that was opened before {entry} does not save the state of that time\n{diff}")]
+    NotIsolated {
+        /// The entry that was committed while the view was open.
+        entry: String,
+        /// The diff from the expected state to the loaded state, or an error message.
         diff: String,
     },
     /// An [invariant](crate::Simulation::invariant) does not hold.

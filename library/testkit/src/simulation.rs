@@ -4,6 +4,7 @@
 use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::time::Duration;
 
 use tenure_replica::StateMachine;
@@ -41,9 +42,21 @@ impl<M: Testable> Simulation<M> {
         generate: impl Fn(&mut Random, &M) -> M::Command + 'static,
         view: impl Fn(&M) -> V + 'static,
     ) -> Self {
+        const { assert!(!M::HAS_DATABASE, "use `Simulation::with_database`") };
+        Simulation::with_database(move |_| new(), generate, view)
+    }
+
+    /// Like [`Self::with_view`], for a state machine with [a database](StateMachine::HAS_DATABASE).
+    /// `open` opens the database in a directory, or creates it there. After a crash, the directory
+    /// has the files that the crash has left.
+    pub fn with_database<V: PartialEq + Debug + 'static>(
+        open: impl Fn(&Path) -> M + 'static,
+        generate: impl Fn(&mut Random, &M) -> M::Command + 'static,
+        view: impl Fn(&M) -> V + 'static,
+    ) -> Self {
         let view = Box::new(move |machine: &M| Box::new(view(machine)) as Box<dyn View>);
         let subject = Subject {
-            new: Box::new(new),
+            open: Box::new(open),
             generate: Box::new(generate),
             view,
             invariants: Vec::new(),

@@ -1,5 +1,6 @@
 //! Tests of the simulator, with correct and faulty state machines.
 
+mod databases;
 mod machines;
 mod upgrades;
 
