@@ -4,6 +4,7 @@
 mod backups;
 mod bad_links;
 mod cluster;
+mod databases;
 mod examples;
 mod faulty_machines;
 mod groups;

@@ -1,0 +1,131 @@
+//! A state machine whose database is a value that outlives its member.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use serde::{Deserialize, Serialize};
+use tenure_runtime::{
+    Context, Receipt, Sessions, SnapshotReader, SnapshotWriter, StateMachine, View,
+    load_with_serde, save_with_serde,
+};
+
+#[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Tables {
+    pub(super) sum: u64,
+    pub(super) receipts: BTreeMap<u64, Vec<u8>>,
+}
+
+#[derive(Default)]
+pub(super) struct Storage {
+    pub(super) committed: Tables,
+    pub(super) synced: Tables,
+    /// The methods that were called; `copy` stands for the function of a view.
+    pub(super) calls: Vec<&'static str>,
+    pub(super) failing_call: &'static str,
+    /// A lock that the function of a view waits for.
+    pub(super) copy_gate: Arc<Mutex<()>>,
+}
+
+/// A connection to the database. The tests keep a clone.
+#[derive(Clone, Default)]
+pub(super) struct Sum {
+    storage: Arc<Mutex<Storage>>,
+    transaction: Option<Tables>,
+}
+
+impl Sum {
+    pub(super) fn with(tables: Tables) -> Sum {
+        let database = Sum::default();
+        database.storage().committed = tables;
+        database
+    }
+
+    pub(super) fn storage(&self) -> MutexGuard<'_, Storage> {
+        self.storage.lock().unwrap()
+    }
+
+    pub(super) fn tables(&self) -> Tables {
+        self.storage().committed.clone()
+    }
+
+    pub(super) fn sum(&self) -> u64 {
+        assert!(self.transaction.is_none(), "no read sees an open transaction");
+        self.storage().committed.sum
+    }
+
+    pub(super) fn count(&self, method: &str) -> usize {
+        self.storage().calls.iter().filter(|&&call| call == method).count()
+    }
+
+    fn call(&self, method: &'static str) -> io::Result<MutexGuard<'_, Storage>> {
+        let mut storage = self.storage();
+        storage.calls.push(method);
+        if storage.failing_call == method { Err(io::Error::other("no disk")) } else { Ok(storage) }
+    }
+}
+
+impl StateMachine for Sum {
+    type Command = u64;
+    type Output = u64;
+    const SESSIONS: Sessions<u64> = Sessions::ENABLED;
+    const HAS_DATABASE: bool = true;
+
+    fn begin(&mut self) -> io::Result<()> {
+        let tables = self.call("begin")?.committed.clone();
+        assert!(self.transaction.replace(tables).is_none(), "transactions do not nest");
+        Ok(())
+    }
+
+    fn apply(&mut self, _: &mut Context, amount: &u64) -> u64 {
+        let tables = self.transaction.as_mut().unwrap();
+        tables.sum += amount;
+        tables.sum
+    }
+
+    fn try_apply(&mut self, context: &mut Context, amount: &u64) -> io::Result<u64> {
+        let output = self.apply(context, amount);
+        self.call("try_apply").map(|_| output)
+    }
+
+    fn commit(&mut self, receipt: &Receipt) -> io::Result<()> {
+        let mut tables = self.transaction.take().unwrap();
+        tables.receipts.insert(receipt.number, receipt.bytes.clone());
+        tables.receipts = tables.receipts.split_off(&receipt.oldest_needed);
+        self.call("commit")?.committed = tables;
+        Ok(())
+    }
+
+    fn receipts(&self) -> io::Result<Vec<Vec<u8>>> {
+        Ok(self.tables().receipts.into_values().collect())
+    }
+
+    fn is_empty(&self) -> io::Result<bool> {
+        Ok(self.sum() == 0)
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        let mut storage = self.call("sync")?;
+        storage.synced = storage.committed.clone();
+        Ok(())
+    }
+
+    fn view(&self) -> io::Result<View> {
+        let tables = self.tables();
+        let connection = self.clone();
+        Ok(Box::new(move |out| {
+            let gate = connection.call("copy")?.copy_gate.clone();
+            drop(gate.lock());
+            save_with_serde::<Tables>(&tables, out)
+        }))
+    }
+
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
+        self.view()?(out)
+    }
+
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
+        self.call("load")?.committed = load_with_serde(input)?;
+        Ok(())
+    }
+}
