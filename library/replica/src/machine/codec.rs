@@ -12,7 +12,8 @@ use super::schema::Shape;
 /// as MessagePack with the names of fields and variants. For the changes that a later release may
 /// make to such a type, see [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL).
 pub trait Codec: Sized {
-    /// Appends the encoding of the value to `out`.
+    /// Appends the encoding of the value to `out`. For a serde type, this fails if the encoding
+    /// cannot be decoded, or would be decoded with another structure.
     fn encode(&self, out: &mut Vec<u8>) -> io::Result<()>;
 
     /// Decodes a value that fills all of `bytes`. The bytes may come from the network, so malformed

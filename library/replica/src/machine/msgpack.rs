@@ -2,57 +2,109 @@
 //!
 //! Addresses, UUIDs and similar types are encoded in their human-readable form, because serde reads
 //! tagged, untagged and flattened types through a buffer that always expects that form.
+//!
+//! Serde can write values that it cannot read, or that it reads as other values. A value is
+//! therefore decoded as a test before it is stored.
 
+mod decoder;
+mod encoder;
+mod outline;
+pub(super) mod token;
+
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io;
 
-use rmp_serde::decode::Error;
-use serde::de::{DeserializeOwned, IgnoredAny};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::decoder::Input;
+use self::encoder::{Output, Site};
+pub(super) use self::token::skip;
 
 /// The maximum nesting depth of a command. It is low because commands may come from the network.
 pub(super) const COMMAND_DEPTH: usize = 128;
-/// The maximum nesting depth of a snapshot or an output, which is the most that `rmp-serde` allows.
-pub(super) const MAX_DEPTH: usize = u16::MAX as usize;
+/// The maximum nesting depth of a snapshot or an output. Serde is recursive, so without a limit a
+/// deep value would overflow the stack, which aborts the process.
+pub(super) const MAX_DEPTH: usize = 1024;
 
-/// Appends the encoding of a value to `out`.
-pub(super) fn write(value: &impl Serialize, out: &mut Vec<u8>) -> io::Result<()> {
-    let mut serializer = rmp_serde::Serializer::new(out).with_struct_map().with_human_readable();
-    value.serialize(&mut serializer).map_err(io::Error::other)
+/// Encodes a value, without checking that it can be decoded.
+pub(super) fn write(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    Ok(Output::new(MAX_DEPTH).encode(value)?.bytes)
+}
+
+/// Encodes a value, and checks that it is decoded with the same structure.
+pub(super) fn write_checked<T: Serialize + DeserializeOwned>(value: &T) -> io::Result<Vec<u8>> {
+    write_for(value, |decoded: &T, ignored| {
+        let Some(path) = outline::first_difference(value, decoded, ignored)? else { return Ok(()) };
+        Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!(
+                "`{}{path}` would change when it is decoded: look for an untagged enum whose \
+                 variants overlap, a flattened option, or a skipped value that is not the default",
+                std::any::type_name::<T>()
+            ),
+        ))
+    })
+}
+
+/// Encodes a value so that it can be decoded as a `T` that passes `check`. The second argument of
+/// `check` has the names of the fields that `T` has ignored.
+pub(super) fn write_for<T: DeserializeOwned>(
+    value: &impl Serialize,
+    check: impl Fn(&T, &BTreeSet<&str>) -> io::Result<()>,
+) -> io::Result<Vec<u8>> {
+    let encode = |implied_somes| Output { implied_somes, ..Output::new(MAX_DEPTH) }.encode(value);
+    let verify = |bytes: Vec<u8>| {
+        let (decoded, ignored) = read_with_ignored(&bytes, MAX_DEPTH)?;
+        check(&decoded, &ignored)?;
+        Ok(bytes)
+    };
+    let Output { bytes, wrapped_nils, .. } = encode(BTreeSet::new())?;
+    let error: io::Error = match verify(bytes) {
+        Err(error) if !wrapped_nils.is_empty() => error,
+        result => return result,
+    };
+    // A type that is made for JSON often has a `deserialize_with` that adds the outer `Some` to any
+    // field that is present. Serde does not reveal that, so each site is tried by itself.
+    let mut implied: BTreeSet<Site> = BTreeSet::new();
+    for site in &wrapped_nils {
+        let mut others = wrapped_nils.clone();
+        others.remove(site);
+        if read::<T>(&encode(others)?.bytes, MAX_DEPTH).is_err() {
+            implied.insert(*site);
+        }
+    }
+    // A content that accepts nil, such as a JSON value, is misread without a decoding error.
+    verify(encode(implied)?.bytes).or_else(|_| verify(encode(wrapped_nils)?.bytes)).or(Err(error))
 }
 
 /// Decodes a value that fills all of `bytes`, and ignores unknown fields. An error names the path
 /// at which decoding failed.
 pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], max_depth: usize) -> io::Result<T> {
-    let deserializer = || {
-        let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
-        deserializer.set_max_depth(max_depth);
-        deserializer
-    };
-    let mut input = deserializer();
+    read_with_ignored(bytes, max_depth).map(|(value, _)| value)
+}
+
+/// Decodes a value like [`read`], and also returns the names of the fields that it has ignored.
+fn read_with_ignored<T: DeserializeOwned>(
+    bytes: &[u8],
+    max_depth: usize,
+) -> io::Result<(T, BTreeSet<&str>)> {
+    let mut input = Input::new(bytes, max_depth);
     let value = T::deserialize(&mut input).map_err(|error| {
         // Tracking the path allocates for every field, so it is done only in a second pass, after a
-        // failure.
-        match serde_path_to_error::deserialize::<_, T>(&mut deserializer()) {
-            Err(tracked) if tracked.path().iter().len() > 0 => {
+        // failure. It also needs much more stack, so very deep values get no path.
+        match serde_path_to_error::deserialize::<_, T>(&mut Input::new(bytes, COMMAND_DEPTH)) {
+            Err(tracked) if tracked.path().iter().len() > 0 && *tracked.inner() == error => {
                 invalid::<T>(&format_args!("at `{}`: {error}", tracked.path()))
             }
             _ => invalid::<T>(&error),
         }
     })?;
-    match bool::deserialize(&mut input) {
-        Err(Error::InvalidMarkerRead(_)) => Ok(value),
-        _ => Err(invalid::<T>(&"bytes are left over")),
+    if !input.rest.is_empty() {
+        return Err(invalid::<T>(&"bytes are left over"));
     }
-}
-
-/// Consumes one value from `input` without decoding it, and returns its bytes.
-pub(super) fn skip<'a>(input: &mut &'a [u8]) -> io::Result<&'a [u8]> {
-    let start = *input;
-    let mut deserializer = rmp_serde::Deserializer::new(&mut *input);
-    deserializer.set_max_depth(MAX_DEPTH);
-    IgnoredAny::deserialize(&mut deserializer).map_err(io::Error::other)?;
-    Ok(&start[..start.len() - input.len()])
+    Ok((value, input.ignored))
 }
 
 /// Returns the error for bytes that are not a valid encoding of `T`.

@@ -37,7 +37,7 @@ const RELEASE_PREFIX: u8 = 0xc1;
 
 impl<T: Serialize + DeserializeOwned> Codec for T {
     fn encode(&self, out: &mut Vec<u8>) -> io::Result<()> {
-        msgpack::write(self, out)
+        out.write_all(&msgpack::write_checked(self)?)
     }
 
     fn decode(bytes: &Bytes) -> io::Result<T> {
@@ -117,8 +117,7 @@ pub fn save_state<M: StateMachine + Serialize + DeserializeOwned>(
     state: &M,
     out: &mut SnapshotWriter<'_>,
 ) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    msgpack::write(state, &mut bytes)?;
+    let mut bytes = msgpack::write_checked(state).map_err(|error| would_not_load(&error))?;
     if let Some(older) = out.older {
         let complete = std::mem::take(&mut bytes);
         restrict(&complete, older, "Self", &mut bytes, &mut |_, _| ()).map_err(|error| {
@@ -133,7 +132,10 @@ pub fn save_state<M: StateMachine + Serialize + DeserializeOwned>(
     if is_opaque && out.older.is_some() {
         bytes.splice(..0, [RELEASE_PREFIX, M::FEATURE_LEVEL]);
     }
-    read_state::<M>(&bytes, is_opaque).map_err(|error| would_not_load(&error))?;
+    // The check above covers neither the restricted bytes nor the reader's search for lost fields.
+    if is_opaque || out.older.is_some() {
+        read_state::<M>(&bytes, is_opaque).map_err(|error| would_not_load(&error))?;
+    }
     out.write_all(&bytes)
 }
 
@@ -179,8 +181,7 @@ fn read_in_release<T: Serialize + DeserializeOwned>(
     if writer.is_some_and(|writer| writer >= release) {
         return Ok((value, LostFields::default()));
     }
-    let mut rewritten = Vec::with_capacity(bytes.len());
-    msgpack::write(&value, &mut rewritten)?;
+    let rewritten = msgpack::write(&value)?;
     Ok((value, lost_fields::find(bytes, &rewritten, root, shape_of::<T>)?))
 }
 
@@ -210,9 +211,8 @@ pub fn save_with_serde<Loaded: DeserializeOwned>(
     value: &impl Serialize,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    msgpack::write(value, &mut bytes)?;
-    msgpack::read::<Loaded>(&bytes, MAX_DEPTH).map_err(|error| would_not_load(&error))?;
+    let bytes = msgpack::write_for::<Loaded>(value, |_, _| Ok(()))
+        .map_err(|error| would_not_load(&error))?;
     out.write_all(&bytes)
 }
 

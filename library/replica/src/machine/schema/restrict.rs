@@ -8,6 +8,7 @@ use rmp::encode::{write_array_len, write_map_len};
 
 use super::{DYNAMIC, Shape};
 use crate::machine::msgpack::skip;
+use crate::machine::msgpack::token::Token;
 
 /// A part of an encoded value that the schema of an older release does not describe.
 pub(crate) enum Finding<'a> {
@@ -32,6 +33,15 @@ pub(crate) fn restrict<'a>(
     on_finding: OnFinding<'a, '_>,
 ) -> io::Result<()> {
     Copier { out, on_finding }.copy(&mut value, &ShapePath { shape: older, parent: None, root })
+}
+
+/// Whether an encoded option has a content to compare with the shape `inner`.
+fn has_content(mut option: &[u8], inner: &Shape) -> bool {
+    match Token::read(&mut option) {
+        // Entering an option consumes no input, so a recursive one must not be followed.
+        Some(Token::Nil { somes }) => somes > 0 && !inner.kind.starts_with('^'),
+        _ => true,
+    }
 }
 
 struct Copier<'a, 'b> {
@@ -80,7 +90,7 @@ impl<'a> Copier<'a, '_> {
             read_map_len(&mut after_map).ok(),
             read_array_len(&mut after_array).ok(),
         ) {
-            ("option", [inner], ..) if input.first() != Some(&rmp::Marker::Null.to_u8()) => {
+            ("option", [inner], ..) if has_content(input, inner) => {
                 self.copy(input, &inside(inner))
             }
             ("struct", _, Some(count), _) => {
