@@ -114,3 +114,6 @@ pub(super) fn invalid<T>(why: &dyn Display) -> io::Error {
         format!("not a {}: {why}", std::any::type_name::<T>()),
     )
 }
+
+#[cfg(test)]
+mod tests;
