@@ -155,7 +155,7 @@ impl<M: StateMachine> Replica<M> {
         let integrity = Integrity::new(now, &options);
         let takeover = Takeover::new(state.cluster.inheritance);
         let mut replica = Replica {
-            shared: Shared::new(identity, options, node, now),
+            shared: Shared::new(identity, options, levels.schema().command.clone(), node, now),
             slot: Slot::Present(state),
             requests,
             applier,

@@ -18,6 +18,7 @@ pub(crate) mod restrict;
 mod samples;
 #[cfg(feature = "serde")]
 pub(crate) mod trace;
+mod validation;
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -33,6 +34,9 @@ const DYNAMIC: &str = "dynamic";
 /// The `Shape::kind` of a type whose structure could not be determined, for example because it is
 /// nested too deeply.
 const UNTRACED: &str = "untraced";
+/// The prefix of the `Shape::kind` of a string type that accepts only some of the sample formats.
+/// Their names follow, separated by slashes.
+const STRING_OF: &str = "string of ";
 /// The prefix of the `Shape::kind` of a string or integer type whose valid values are unknown, such
 /// as an enum that is written as its name or number.
 const CHECKED: &str = "checked";
@@ -155,6 +159,15 @@ impl Shape {
     ) -> Result<(), String> {
         if [self, older].iter().any(|shape| !shape.is_known() || shape.kind == UNTRACED) {
             return Ok(());
+        }
+        if self.differs_in_validation(older) {
+            if is_higher_level {
+                return Ok(());
+            }
+            return Err(format!(
+                "`{path}` accepts other values (from {} to {}): raise FEATURE_LEVEL",
+                older.kind, self.kind
+            ));
         }
         if self.kind != older.kind
             || self.kind == "tuple" && self.children.len() != older.children.len()

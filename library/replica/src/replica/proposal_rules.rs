@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::shared::Shared;
 use crate::FeatureLevel;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
@@ -31,6 +32,7 @@ impl ProposalRules {
     /// The error explains why the command needs a higher level.
     pub(super) fn fit_to_level<M: StateMachine>(
         self,
+        shared: &Shared<M>,
         cluster: &ClusterState,
         command: Bytes,
     ) -> Result<Bytes, String> {
@@ -43,6 +45,7 @@ impl ProposalRules {
         if conditions.session.is_some() && !schema.has_sessions {
             return Err("sessions are new".to_owned());
         }
-        command::restrict::<M>(command, &schema.command).map_err(|error| error.to_string())
+        let older = schema.command.with_changed_formats_opaque(&shared.command_shape);
+        command::restrict::<M>(command, &older).map_err(|error| error.to_string())
     }
 }

@@ -6,11 +6,12 @@
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use tenure_raft::{ClusterTime, Configuration, EntryId, Node, NodeId, Term, Time};
 
 use crate::job::Job;
-use crate::machine::StateMachine;
+use crate::machine::{Shape, StateMachine};
 use crate::membership::cluster_state::{ClusterCommand, ClusterState};
 use crate::message::PeerMessage;
 use crate::proposal::command::{self, ProposalId};
@@ -22,6 +23,8 @@ use crate::{Identity, Options};
 pub(super) struct Shared<M: StateMachine> {
     pub(super) identity: Identity,
     pub(super) options: Options,
+    /// The structure of this release's command type, which is slow to trace again.
+    pub(super) command_shape: Arc<Shape>,
     pub(super) node: Node,
     /// The latest time that any input has reported.
     pub(super) now: Time,
@@ -33,8 +36,22 @@ pub(super) struct Shared<M: StateMachine> {
 }
 
 impl<M: StateMachine> Shared<M> {
-    pub(super) fn new(identity: Identity, options: Options, node: Node, now: Time) -> Self {
-        Shared { identity, options, node, now, jobs: VecDeque::new(), outputs: PhantomData }
+    pub(super) fn new(
+        identity: Identity,
+        options: Options,
+        command_shape: Arc<Shape>,
+        node: Node,
+        now: Time,
+    ) -> Self {
+        Shared {
+            identity,
+            options,
+            command_shape,
+            node,
+            now,
+            jobs: VecDeque::new(),
+            outputs: PhantomData,
+        }
     }
 
     /// Advances the time to `now`, unless it is later already.

@@ -165,3 +165,21 @@ async fn a_release_that_renames_a_field_of_a_tagged_type_stops_and_can_be_rolled
         ADD
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_string_with_a_new_format_is_rejected_until_the_level_rises() {
+    release!(narrow 1 { host: std::net::Ipv4Addr } { Reset } {});
+    release!(wide 2 { pub(super) host: std::net::IpAddr } { Reset } {});
+    let cluster = Cluster::new(1, 3);
+    let old = start_all::<narrow::Journal>(&cluster).await;
+    eventually(async || (old[0].feature_level() == 1).then_some(())).await;
+    let new = start::<wide::Journal>(&cluster, 0).await;
+    propose(&new, wide::Command::Series(Vec::new())).await;
+    let sample = wide::Sample { host: "::1".parse().unwrap() };
+    let command = wide::Command::Series(vec![(DateTime::default(), sample)]);
+    let error = new.propose(command.clone()).await.unwrap_err().to_string();
+    assert!(error.contains("`Command::Series[].1.host` has an opaque type"), "{error}");
+
+    let _others = [start::<wide::Journal>(&cluster, 1).await, start(&cluster, 2).await];
+    eventually(async || new.propose(command.clone()).await.ok()).await;
+}

@@ -221,9 +221,35 @@ fn a_corrected_release_reads_the_commands_of_its_trial_and_a_later_one_checks_th
 }
 
 #[test]
-fn a_string_must_keep_its_format() {
-    assert_incompatible::<Ipv4Addr, IpAddr>("from string of IPv4 to string of IPv4/IPv6");
-    assert_incompatible::<Checked<true>, String>("from string of timestamp to string");
+fn a_type_may_accept_other_samples_at_a_higher_level() {
+    for (first, second) in [
+        (schema::<Ipv4Addr>(), schema::<IpAddr>()),
+        (schema::<Checked<true>>(), schema::<String>()),
+        (schema::<Checked<false>>(), schema::<Checked<true>>()),
+        (schema::<Priority>(), schema::<u8>()),
+    ] {
+        for (old, new) in [(&first, &second), (&second, &first)] {
+            assert_eq!(new.check_extends(old, true), Ok(()));
+            assert!(new.check_extends(old, false).unwrap_err().ends_with("raise FEATURE_LEVEL"));
+        }
+    }
+    assert_incompatible::<Ipv4Addr, Checked<true>>("from string of IPv4 to string of timestamp");
+    assert_incompatible::<Priority, u16>("from checked u8 to u16");
+}
+
+#[test]
+fn a_string_with_a_new_format_is_opaque_during_the_upgrade() {
+    release!(old { from: Option<Ipv4Addr>, to: Option<Ipv4Addr> } {});
+    release!(new { from: Option<Ipv4Addr>, hops: Option<u8>, pub(super) to: Option<IpAddr> } {});
+    let older = old::Command::shape();
+    let older = older.with_changed_formats_opaque(&new::Command::shape());
+    assert_eq!(older.opaque_paths(""), ["::Put.to", "::Route.by_address[].1.to"]);
+    let put = |job: &new::Job| encoded(&new::Command::Put(job.clone()));
+    let mut job = new::Job::default();
+    new::Command::restrict(&put(&job), &older, None).expect("it has no address");
+    job.to = Some(Ipv4Addr::LOCALHOST.into());
+    new::Command::restrict(&put(&job), &older, None).expect_err("its level is unknown");
+    new::Command::restrict(&put(&job), &older, Some(2)).expect("its level is declared");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::probe::{Probe, Question, Stop};
 use super::samples::{Samples, TEXTS};
-use super::{CHECKED, DYNAMIC, MAX_DEPTH, Shape, UNTRACED};
+use super::{CHECKED, DYNAMIC, MAX_DEPTH, STRING_OF, Shape, UNTRACED};
 
 /// The approximate maximum size of a type's description (`Shape`), in bytes. Nested types beyond
 /// the limit are not described. The schema must fit into the header of a checkpoint.
@@ -113,7 +113,7 @@ impl Tracer<'_> {
         match names.len() {
             0 => format!("{CHECKED} string"),
             count if count == TEXTS.len() => "string".to_owned(),
-            _ => format!("string of {}", names.join("/")),
+            _ => format!("{STRING_OF}{}", names.join("/")),
         }
     }
 

@@ -193,7 +193,8 @@ mod tests {
 
         let deadline = start.bootstrap_deadline().expect("a founder waits");
         let identity = Identity { cluster_id: 1, member_id: id, directory_id: 1, incarnation: 1 };
-        let mut shared = Shared::<Text>::new(identity, options, node, deadline);
+        let mut shared =
+            Shared::<Text>::new(identity, options, std::sync::Arc::default(), node, deadline);
         start.end_bootstrap_if_due(&mut shared);
         assert_eq!(start.bootstrap_deadline(), None);
         assert!(follows_predecessor(&shared.node));

@@ -158,6 +158,6 @@ fn propose_own<M: StateMachine>(
         return None;
     }
     let command = command::encode::<M>(shared.own_proposal(), command, Conditions::default())?;
-    let command = rules.fit_to_level::<M>(cluster, command).ok()?;
+    let command = rules.fit_to_level(shared, cluster, command).ok()?;
     shared.node.propose(shared.now, command).ok()
 }

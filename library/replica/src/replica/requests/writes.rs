@@ -111,7 +111,7 @@ impl Writes {
             return Err(Failure::TooLarge);
         }
         let command = if rules.knows_level || fits_any_level {
-            rules.fit_to_level::<M>(cluster, command).map_err(|reason| {
+            rules.fit_to_level(shared, cluster, command).map_err(|reason| {
                 self.explain(&shared.options, request, Failure::Unsupported, reason)
             })?
         } else {
@@ -143,7 +143,7 @@ impl Writes {
         }
         for request in std::mem::take(&mut self.early) {
             let Some(command) = self.pending.command(request) else { continue };
-            match rules.fit_to_level::<M>(cluster, command.clone()) {
+            match rules.fit_to_level(shared, cluster, command.clone()) {
                 Ok(fitted) => self.pending.replace_parked(request, fitted),
                 Err(reason) => {
                     let failure =
