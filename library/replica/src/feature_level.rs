@@ -61,6 +61,16 @@ pub enum Incompatible {
         /// A description of the first incompatible difference.
         why: String,
     },
+    /// A field is skipped when it has a default that the schema cannot record. A release with
+    /// another default would change the stored values unnoticed.
+    #[error(
+        "`{path}` is skipped when it has its default, and that value cannot be compared between \
+         releases: remove `skip_serializing_if` from the field, or from the field that contains it"
+    )]
+    SkippedDefault {
+        /// The path of the field.
+        path: String,
+    },
 }
 
 /// Returns the paths of the opaque types in a state machine's commands and state, such as
@@ -99,6 +109,9 @@ impl Release {
         if cluster > self.level {
             return Err(Incompatible::TooOld { cluster, own: self.level });
         }
+        self.schema
+            .check_skipped_defaults()
+            .map_err(|path| Incompatible::SkippedDefault { path })?;
         self.schema
             .check_extends(schema, self.machine_level > level)
             .map_err(|why| Incompatible::Types { cluster, why })

@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::decoder::Input;
+pub(super) use self::encoder::SKIPPED;
 use self::encoder::{Output, Site};
 pub(super) use self::token::skip;
 
@@ -31,6 +32,11 @@ pub(super) const MAX_DEPTH: usize = 1024;
 /// Encodes a value, without checking that it can be decoded.
 pub(super) fn write(value: &impl Serialize) -> io::Result<Vec<u8>> {
     Ok(Output::new(MAX_DEPTH).encode(value)?.bytes)
+}
+
+/// Encodes a value with the string [`SKIPPED`] in each field that `skip_serializing_if` leaves out.
+pub(super) fn write_with_skipped(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    Ok(Output { marks_skipped: true, ..Output::new(MAX_DEPTH) }.encode(value)?.bytes)
 }
 
 /// Encodes a value, and checks that it is decoded with the same structure.

@@ -6,10 +6,13 @@
 //! copy of the previous release's types.
 //!
 //! ```text
-//! node  = flags:1 length:1 name length:1 kind count:2 node…      numbers are little endian
-//! flags = 1 required; 2 has an alias
+//! node  = flags:1 length:1 name length:1 kind [default:4] count:2 node…    little endian
+//! flags = 1 required; 2 has an alias; 4 has a default; 8 skips it; 16 its checksum is present;
+//!         32 is converted
 //! ```
 
+#[cfg(feature = "serde")]
+pub(crate) mod defaults;
 #[cfg(feature = "serde")]
 mod probe;
 #[cfg(feature = "serde")]
@@ -56,8 +59,22 @@ pub struct Shape {
     is_required: bool,
     /// Whether this is a field that is also accepted under another name.
     has_alias: bool,
+    /// Whether this is an optional field that is read with `deserialize_with`, or converted from an
+    /// option. Its default may then be a value that no input produces, such as "absent" in a patch.
+    is_converted: bool,
+    /// The default of an optional field, if it could be traced.
+    default: Option<FieldDefault>,
     /// The fields, variants or elements, ordered by name or by position.
     children: Vec<Shape>,
+}
+
+/// The value that a field gets when it is missing from the input.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct FieldDefault {
+    /// The checksum of the encoded value, if it is one of the usual defaults.
+    checksum: Option<u32>,
+    /// Whether the field is not written when it has this value.
+    is_skipped: bool,
 }
 
 /// The command and state types that the members of a feature level can decode. The shape of a type
@@ -99,6 +116,13 @@ impl Schema {
         }
         self.command.check_extends(&older.command, "Command", is_higher_level)?;
         self.state.check_extends(&older.state, "Self", is_higher_level)
+    }
+
+    /// Checks that every skipped default could be identified, so that a later release can be
+    /// compared with it. The error is the path of a field.
+    pub(crate) fn check_skipped_defaults(&self) -> Result<(), String> {
+        self.command.check_skipped_defaults("Command")?;
+        self.state.check_skipped_defaults("Self")
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -151,6 +175,29 @@ impl Shape {
         }
     }
 
+    fn check_skipped_defaults(&self, path: &str) -> Result<(), String> {
+        if let Some(FieldDefault { checksum: None, is_skipped: true }) = self.default {
+            return Err(path.to_owned());
+        }
+        let check =
+            |child: &Shape| child.check_skipped_defaults(&self.child_path(path, &child.name));
+        self.children.iter().try_for_each(check)
+    }
+
+    /// Whether one of two releases skips a value of this field that the other would not restore.
+    fn changes_skipped_default(&self, older: &Shape) -> bool {
+        if self.kind == UNTRACED || older.kind == UNTRACED {
+            return false;
+        }
+        match (older.default, self.default) {
+            (Some(old), Some(new)) => {
+                (old.is_skipped || new.is_skipped) && old.checksum != new.checksum
+            }
+            (Some(old), None) => old.is_skipped && self.is_required,
+            (None, _) => false,
+        }
+    }
+
     fn check_extends(
         &self,
         older: &Shape,
@@ -184,6 +231,12 @@ impl Shape {
                 .child(&old.name)
                 .ok_or_else(|| format!("`{path}` was removed or renamed: it has to stay"))?;
             own.check_extends(old, &path, is_higher_level)?;
+            if own.changes_skipped_default(old) {
+                return Err(format!(
+                    "`{path}` has changed or lost its default, which `skip_serializing_if` leaves \
+                     out of stored values: keep the old default"
+                ));
+            }
         }
         for new in self.children.iter().filter(|child| older.child(&child.name).is_none()) {
             let rule = match new {
@@ -201,10 +254,22 @@ impl Shape {
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        out.push(u8::from(self.is_required) | u8::from(self.has_alias) << 1);
+        let checksum = self.default.and_then(|default| default.checksum);
+        let is_skipped = self.default.is_some_and(|default| default.is_skipped);
+        out.push(
+            u8::from(self.is_required)
+                | u8::from(self.has_alias) << 1
+                | u8::from(self.default.is_some()) << 2
+                | u8::from(is_skipped) << 3
+                | u8::from(checksum.is_some()) << 4
+                | u8::from(self.is_converted) << 5,
+        );
         for text in [&self.name, &self.kind] {
             out.push(text.len() as u8);
             out.extend(text.as_bytes());
+        }
+        if let Some(checksum) = checksum {
+            out.put_u32_le(checksum);
         }
         out.put_u16_le(self.children.len() as u16);
         for child in &self.children {
@@ -223,10 +288,21 @@ impl Shape {
         };
         let name = text()?;
         let kind = text()?;
+        let checksum = if flags & 16 == 0 { None } else { Some(input.try_get_u32_le().ok()?) };
+        let default =
+            (flags & 4 != 0).then_some(FieldDefault { checksum, is_skipped: flags & 8 != 0 });
         let children = (0..input.try_get_u16_le().ok()?)
             .map(|_| Shape::decode(input, depth + 1))
             .collect::<Option<_>>()?;
-        Some(Shape { name, kind, is_required: flags & 1 != 0, has_alias: flags & 2 != 0, children })
+        Some(Shape {
+            name,
+            kind,
+            is_required: flags & 1 != 0,
+            has_alias: flags & 2 != 0,
+            is_converted: flags & 32 != 0,
+            default,
+            children,
+        })
     }
 }
 

@@ -26,6 +26,7 @@ use super::codec::Codec;
 use super::lost_fields::{self, LostFields};
 use super::msgpack::{self, COMMAND_DEPTH, MAX_DEPTH};
 use super::schema::Shape;
+use super::schema::defaults::with_defaults;
 use super::schema::restrict::{Finding, restrict};
 use super::schema::trace::shape_of;
 use super::snapshot::SnapshotWriter;
@@ -54,7 +55,7 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
     }
 
     fn shape() -> Shape {
-        shape_of::<T>()
+        with_defaults::<T>(shape_of::<T>())
     }
 
     fn restrict(bytes: &Bytes, older: &Shape, declared_by: Option<u8>) -> io::Result<Bytes> {
@@ -162,8 +163,8 @@ fn read_state<M: StateMachine + Serialize + DeserializeOwned>(
     lost.opaque.map_or(Ok(state), |path| Err(would_be_lost::<M>(&path)))
 }
 
-fn has_opaque_types<M: StateMachine>() -> bool {
-    !M::state_shape().opaque_paths("").is_empty()
+fn has_opaque_types<M: DeserializeOwned>() -> bool {
+    !shape_of::<M>().opaque_paths("").is_empty()
 }
 
 /// Decodes a value for a release with the feature level `release`, and returns it with the fields

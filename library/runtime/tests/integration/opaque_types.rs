@@ -183,3 +183,25 @@ async fn a_string_with_a_new_format_is_rejected_until_the_level_rises() {
     let _others = [start::<wide::Journal>(&cluster, 1).await, start(&cluster, 2).await];
     eventually(async || new.propose(command.clone()).await.ok()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_skips_an_unknown_default_does_not_start() {
+    release!(regional 1
+        { #[serde(default = "Journal::home", skip_serializing_if = "Journal::is_home")] at: String }
+        { Reset }
+        {}
+    );
+    impl regional::Journal {
+        fn home() -> String {
+            "west".to_owned()
+        }
+
+        fn is_home(region: &str) -> bool {
+            region == "west"
+        }
+    }
+    let cluster = Cluster::new(1, 1);
+    let error =
+        Member::start(options(&cluster, 0), regional::Journal::default()).await.unwrap_err();
+    assert!(error.to_string().contains("`Command::Days[].at` is skipped"), "{error}");
+}

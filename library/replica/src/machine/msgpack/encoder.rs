@@ -14,6 +14,9 @@ use super::token::Token;
 type Name = &'static str;
 type Result<T = ()> = std::result::Result<T, Error>;
 
+/// The placeholder for the value of a skipped field. It is never stored.
+pub(crate) const SKIPPED: &str = "\0skipped";
+
 /// The place of an `Option` in the definitions of the types. A program has few sites, however large
 /// its values are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -33,6 +36,8 @@ pub(super) struct Output {
     pub(super) wrapped_nils: BTreeSet<Site>,
     /// The sites whose outer `Some` is not written, because the type's `Deserialize` adds it.
     pub(super) implied_somes: BTreeSet<Site>,
+    /// Whether skipped fields are written, as [`SKIPPED`].
+    pub(super) marks_skipped: bool,
     pub(super) max_depth: usize,
     pub(super) position: Position,
 }
@@ -311,6 +316,10 @@ macro_rules! named {
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result {
                 self.field(name, value)
+            }
+
+            fn skip_field(&mut self, name: Name) -> Result {
+                if self.out.marks_skipped { self.field(name, SKIPPED) } else { Ok(()) }
             }
 
             fn end(self) -> Result {

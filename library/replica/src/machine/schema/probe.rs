@@ -31,6 +31,8 @@ pub(super) enum Stop {
     /// The response to `Question::Identity`: a string that identifies a struct field, and is equal
     /// for all aliases of that field.
     Identity(String),
+    /// The response to `Question::FieldType`.
+    FieldType(&'static str),
     /// The inspected type has accepted the sample value that it was offered.
     Accepted,
     Failed,
@@ -74,6 +76,8 @@ pub(super) enum Question<'a> {
     /// Asks which struct field the name at this position in serde's list of field names refers to.
     /// Two names with the same result are aliases.
     Identity(usize),
+    /// Asks for the Rust type as which the struct field at this position is read.
+    FieldType(usize),
     /// Whether a string type accepts this text.
     Text(&'static str),
     /// Asks whether an integer type accepts the value 99. This tells ordinary numbers (counters,
@@ -146,6 +150,9 @@ impl<'a> Probe<'a> {
         let entries: Vec<_> = match self.goal {
             Goal::Reach([], Question::Identity(at)) => {
                 return visitor.visit_map(FieldName(names[at]));
+            }
+            Goal::Reach([], Question::FieldType(at)) => {
+                return visitor.visit_map(FieldType(names[at]));
             }
             Goal::Reach([], Question::Missing(offered)) => offered
                 .iter()
@@ -394,6 +401,25 @@ impl<'de> MapAccess<'de> for FieldName {
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, _: V) -> Result<V::Value, Stop> {
         Err(Stop::Failed)
+    }
+}
+
+/// A `MapAccess` that offers a struct one field name, and then aborts deserialization with the Rust
+/// type that the struct requests for its value.
+struct FieldType(&'static str);
+
+impl<'de> MapAccess<'de> for FieldType {
+    type Error = Stop;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Stop> {
+        seed.deserialize(self.0.into_deserializer()).map(Some)
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, _: V) -> Result<V::Value, Stop> {
+        Err(Stop::FieldType(type_name::<V::Value>()))
     }
 }
 

@@ -118,7 +118,7 @@ impl Tracer<'_> {
     }
 
     /// Determines which fields of a struct are required, by deserializing the struct from subsets
-    /// of its fields, and which fields have aliases.
+    /// of its fields, and which fields are converted or have aliases.
     fn examine(&self, fields: &mut [Shape]) {
         let mut required = Vec::new();
         while let Some(Stop::Missing(name)) = self.ask(Question::Missing(&required))
@@ -127,6 +127,13 @@ impl Tracer<'_> {
         {
             fields[at].is_required = true;
             required.push(at);
+        }
+        for (at, field) in fields.iter_mut().enumerate().filter(|(_, field)| !field.is_required) {
+            if let Some(Stop::FieldType(name)) = self.ask(Question::FieldType(at)) {
+                // Derived code reads a field with `deserialize_with` through a type of this name.
+                field.is_converted = name.contains("__DeserializeWith")
+                    || field.kind == "option" && !name.starts_with("core::option::Option<");
+            }
         }
         // Serde lists the aliases of a field next to each other.
         let identify = |at| match self.ask(Question::Identity(at)) {

@@ -1,0 +1,143 @@
+//! Tests that two releases cannot give a skipped field different values.
+
+use core::net::IpAddr;
+use std::collections::BTreeMap;
+use std::num::NonZeroU8;
+use std::time::Duration;
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::machine::Codec;
+use crate::machine::schema::Schema;
+
+#[derive(Serialize, Deserialize, PartialEq)]
+struct Tries<const DEFAULT: u32>(u32);
+
+impl<const DEFAULT: u32> Default for Tries<DEFAULT> {
+    fn default() -> Self {
+        Tries(DEFAULT)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Skips<T: Default + PartialEq> {
+    #[serde(default, skip_serializing_if = "is_default")]
+    field: T,
+}
+
+#[derive(Serialize, Deserialize, Default, PartialEq)]
+struct Writes<T> {
+    #[serde(default)]
+    field: T,
+}
+
+#[derive(Serialize, Deserialize, Default, PartialEq)]
+struct Requires<T> {
+    field: T,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Returns the schema of a state type, as a member reads it from the log.
+fn schema<T: Codec>() -> Schema {
+    let mut bytes = Vec::new();
+    Schema { state: T::shape().into(), ..Schema::default() }.encode(&mut bytes);
+    Schema::decode(&mut &bytes[..]).unwrap()
+}
+
+fn upgrade<Old: Codec, New: Codec>() -> Result<(), String> {
+    schema::<New>().check_extends(&schema::<Old>(), true)
+}
+
+fn assert_changed<Old: Codec, New: Codec>(path: &str) {
+    let error = upgrade::<Old, New>().expect_err(path);
+    assert!(error.starts_with(&format!("`{path}` has changed or lost its default")), "{error}");
+}
+
+#[test]
+fn a_default_must_stay_if_either_release_skips_it() {
+    assert_changed::<Skips<Tries<3>>, Skips<Tries<5>>>("Self.field");
+    assert_changed::<Skips<Tries<3>>, Writes<Tries<5000>>>("Self.field");
+    assert_changed::<Writes<Tries<3>>, Skips<Tries<5>>>("Self.field");
+    assert_changed::<Skips<Tries<3>>, Requires<u32>>("Self.field");
+    assert_changed::<Skips<Writes<Tries<3>>>, Skips<Writes<Tries<5>>>>("Self.field.field");
+    upgrade::<Skips<Tries<3>>, Writes<Tries<3>>>().unwrap();
+    upgrade::<Writes<Tries<3>>, Skips<Tries<3>>>().unwrap();
+    upgrade::<Writes<Tries<3>>, Writes<Tries<5000>>>().unwrap();
+}
+
+#[test]
+fn a_default_is_found_behind_containers_and_validated_values() {
+    #[derive(Serialize, Deserialize)]
+    enum Tree<T> {
+        Branch { left: Box<Tree<T>>, jobs: BTreeMap<IpAddr, Vec<(NonZeroU8, Option<T>, char)>> },
+        Leaf(String),
+    }
+    assert_changed::<Tree<Skips<Tries<3>>>, Tree<Skips<Tries<5>>>>("Self::Branch.jobs[][].1.field");
+}
+
+#[test]
+fn a_default_variant_must_stay() {
+    #[derive(Serialize, Deserialize, Default, PartialEq)]
+    enum Old {
+        #[default]
+        Low,
+        High,
+    }
+    #[derive(Serialize, Deserialize, Default, PartialEq)]
+    enum Extended {
+        #[default]
+        Low,
+        High,
+        Automatic,
+    }
+    #[derive(Serialize, Deserialize, Default, PartialEq)]
+    enum Changed {
+        Low,
+        #[default]
+        High,
+    }
+    upgrade::<Skips<Old>, Skips<Extended>>().unwrap();
+    assert_changed::<Skips<Old>, Skips<Changed>>("Self.field");
+}
+
+#[test]
+fn only_a_default_that_can_be_identified_may_be_skipped() {
+    type Usual = (Skips<Option<IpAddr>>, Skips<Duration>, Skips<(f64, bool, String, Vec<u8>)>);
+    let usual = schema::<Usual>();
+    usual.check_skipped_defaults().unwrap();
+    assert!(usual.state.children.iter().all(|it| it.children[0].default.unwrap().is_skipped));
+    schema::<Writes<Tries<5000>>>().check_skipped_defaults().unwrap();
+    assert_eq!(schema::<Skips<Tries<5000>>>().check_skipped_defaults().unwrap_err(), "Self.field");
+}
+
+#[test]
+fn a_field_of_a_patch_may_be_skipped_when_it_is_absent() {
+    fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+        input: D,
+    ) -> Result<Option<T>, D::Error> {
+        T::deserialize(input).map(Some)
+    }
+    #[derive(Serialize, Deserialize, Default, PartialEq)]
+    #[serde(untagged, from = "Option<u8>")]
+    enum Update {
+        #[default]
+        Absent,
+        Present(Option<u8>),
+    }
+    impl From<Option<u8>> for Update {
+        fn from(value: Option<u8>) -> Update {
+            Update::Present(value)
+        }
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Patch {
+        #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+        field: Option<u8>,
+    }
+    schema::<(Patch, Skips<Update>)>().check_skipped_defaults().unwrap();
+    assert_changed::<Patch, Skips<u8>>("Self.field");
+    assert_changed::<Skips<Update>, Skips<Option<u8>>>("Self.field");
+}
