@@ -39,11 +39,11 @@ pub enum SocketListener {
     /// A Unix socket.
     File(UnixSocket),
     /// A queue of connections from another source, such as a simulated network.
-    Queue(Mutex<mpsc::UnboundedReceiver<Incoming>>),
+    Queue(Mutex<mpsc::Receiver<Incoming>>),
 }
 
 /// The remote address of a connection, as shown in logs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RemoteAddr {
     /// The IP address and port of a TCP connection.
     Address(SocketAddr),

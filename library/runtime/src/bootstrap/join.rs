@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tenure_net::Url;
 use tenure_net::tls::{self, Tls};
-use tenure_peer::{Frame, FrameDecoder, Members, VERSIONS, decode_frame, encode_members_request};
+use tenure_peer::{
+    Frame, FrameDecoder, Lane, Members, VERSIONS, decode_frame, encode_members_request,
+};
 use tenure_raft::NodeId;
 use tenure_replica::OptionNames;
 use tokio::io::AsyncWriteExt;
@@ -91,7 +93,7 @@ pub(super) async fn ask(
     tls: &Tls,
     is_read_replica: bool,
 ) -> io::Result<Members> {
-    let stream = host.connect(url).await?;
+    let stream = host.connect_lane(url, Lane::Urgent).await?;
     request_members_on(tls::connect(url, stream, tls).await?, is_read_replica).await
 }
 

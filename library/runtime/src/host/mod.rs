@@ -1,7 +1,10 @@
 //! The operating system services that a member uses: sockets, directories, threads, random numbers
 //! and the wall clock.
 
+mod links;
+mod mux;
 mod ports;
+mod socket_options;
 mod threads;
 mod transport;
 
@@ -17,11 +20,14 @@ use std::task::Poll;
 use std::time::{Duration, UNIX_EPOCH};
 
 use tenure_disk::{AnyDisk, DiskError, RealDisk};
-use tenure_net::socket::{self, Socket, SocketListener};
+use tenure_net::socket::{self, RemoteAddr, Socket, SocketListener};
 use tenure_net::tls::Tls;
 use tenure_net::{Listener, Url, tcp};
+use tenure_peer::Lane;
 
+use self::links::{Link, Links};
 use self::ports::Ports;
+pub(crate) use self::socket_options::prepare;
 use self::threads::Pools;
 pub(crate) use self::threads::{Executor, Work};
 use self::transport::AnyTransport;
@@ -46,10 +52,10 @@ pub struct Host {
     group: Option<(Arc<str>, Arc<Shared>)>,
 }
 
-/// The peer ports and nine threads that the members of several Raft groups in one process share:
-/// see [`Options::in_group`].
+/// The peer ports, connections and threads that the members of several Raft groups in one process
+/// share: see [`Options::in_group`].
 ///
-/// Each group has its own log, leader and heartbeats, so this design suits dozens of groups, not
+/// Each group has its own log, leader and heartbeats, so this design suits a hundred groups, not
 /// thousands. Clones refer to the same ports and threads, which are released when the last clone
 /// and the last member are dropped.
 ///
@@ -77,6 +83,7 @@ pub struct Groups {
 
 struct Shared {
     ports: Ports,
+    links: Links,
     pools: Pools,
 }
 
@@ -89,7 +96,8 @@ impl Groups {
     /// Fails if the operating system cannot start the threads.
     pub fn new(host: Host) -> io::Result<Groups> {
         let pools = if host.is_simulated() { Pools::default() } else { Pools::start()? };
-        Ok(Groups { host, shared: Arc::new(Shared { ports: Ports::default(), pools }) })
+        let shared = Shared { ports: Ports::default(), links: Links::default(), pools };
+        Ok(Groups { host, shared: Arc::new(shared) })
     }
 
     pub(crate) fn host_of(&self, group: &str) -> Host {
@@ -233,18 +241,45 @@ impl Host {
         Ok(Listener::new(socket, url, tls))
     }
 
-    /// Connects to the address of `url`, without a timeout.
+    /// Records that a member has completed a handshake on the connection from `remote`. If Raft
+    /// groups share that connection, unknown clients can no longer evict it.
+    pub(crate) async fn trust(&self, remote: RemoteAddr) {
+        if let Some((_, shared)) = &self.group {
+            shared.ports.trust(remote).await;
+        }
+    }
+
+    /// Opens a new connection to the address of `url`. The caller must apply a timeout.
     #[doc(hidden)]
     pub async fn connect(&self, url: &Url) -> io::Result<Socket> {
-        let mut socket = match (&self.transport, &self.process) {
-            (Some(transport), _) => transport.dial(url).await?,
-            (None, Some(process)) => process.connect(url).await?,
-            (None, None) => socket::connect_from(url, self.local_address).await?,
+        let Some((group, shared)) = &self.group else { return self.dial(url).await };
+        self.start_link(url, Lane::Urgent, shared).open(group).await
+    }
+
+    /// Like [`Self::connect`], but the Raft groups of a process share one connection for each lane.
+    pub(crate) async fn connect_lane(&self, url: &Url, lane: Lane) -> io::Result<Socket> {
+        let Some((group, shared)) = &self.group else { return self.dial(url).await };
+        let link = shared.links.get_or_start(url, lane, || self.start_link(url, lane, shared));
+        link.open(group).await
+    }
+
+    fn start_link(&self, url: &Url, lane: Lane, shared: &Shared) -> Link {
+        let work = match lane {
+            Lane::Urgent => Work::EventLoop,
+            Lane::Bulk => Work::Bulk,
         };
-        if let Some(group) = self.group() {
-            ports::write_preamble(&mut socket, group).await?;
+        // The task must not keep the shared threads alive.
+        let host = Host { group: None, ..self.clone() };
+        let url = url.clone();
+        Link::start(async move { host.dial(&url).await }, &shared.pools.get(work).handle())
+    }
+
+    async fn dial(&self, url: &Url) -> io::Result<Socket> {
+        match (&self.transport, &self.process) {
+            (Some(transport), _) => transport.dial(url).await,
+            (None, Some(process)) => process.connect(url).await,
+            (None, None) => socket::connect_from(url, self.local_address).await,
         }
-        Ok(socket)
     }
 
     /// Runs `work` on a new thread, whose tokio runtime has timers but no I/O driver. In a

@@ -1,42 +1,34 @@
-//! Peer ports that several Raft groups share. Each connection begins with a preamble that names its
-//! group, before any TLS handshake.
-//!
-//! ```text
-//! preamble = "\0GRP" length:1 name
-//! ```
+//! Peer ports that several Raft groups share. Their connections are [multiplexed](mux), and each
+//! stream names its group. TLS and the handshake run inside the stream.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tenure_net::socket::{Incoming, Socket, SocketListener};
-use tenure_net::{ConnectionLimiter, ReasonThrottle, Url};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tenure_net::socket::{self, Incoming, RemoteAddr, Socket, SocketListener};
+use tenure_net::{ConnectionLimiter, ConnectionSlot, ReasonThrottle, Url};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc::{self, UnboundedSender};
-use tokio::task::JoinSet;
-use tokio::time::{Duration, sleep, timeout};
+use tokio::sync::mpsc;
+use tokio::task::{self, JoinSet};
+use tokio::time::sleep;
 
-use super::transport::ACCEPT_RETRY;
+use super::mux;
+use super::socket_options::prepare;
+use super::transport::{ACCEPT_RETRY, BACKLOG};
 
-const MAGIC: &[u8; 4] = b"\0GRP";
-const PREAMBLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of connections on a shared peer port that have not yet sent the name of their
-/// Raft group. Beyond this limit, a new connection evicts an old one.
-const MAX_UNROUTED: usize = 256;
-
-/// The queue of accepted connections for each Raft group that shares a port, by group name.
-type Routes = Arc<Mutex<BTreeMap<Vec<u8>, UnboundedSender<Incoming>>>>;
+/// The maximum number of connections on which no member has completed a handshake. Beyond this
+/// limit, a new connection evicts one of them.
+const MAX_UNTRUSTED: usize = 128;
 
 /// The peer ports that the Raft groups of a process share, by URL. The ports stay open until this
 /// value is dropped.
 #[derive(Default)]
-pub(super) struct Ports(tokio::sync::Mutex<(BTreeMap<String, Routes>, JoinSet<()>)>);
+pub(super) struct Ports(tokio::sync::Mutex<(BTreeMap<String, Port>, JoinSet<()>)>);
 
 impl Ports {
-    /// Returns a listener for the connections of `group` at `url`. The first call for a URL opens
-    /// the port with `open`, and spawns the task that routes its connections on `runtime`.
+    /// Returns a listener for the streams of `group` at `url`. The first call for a URL opens the
+    /// port with `open`, and spawns the task that serves its connections on `runtime`.
     pub(super) async fn listen(
         &self,
         url: &Url,
@@ -45,80 +37,99 @@ impl Ports {
         runtime: &Handle,
     ) -> io::Result<SocketListener> {
         let (ports, tasks) = &mut *self.0.lock().await;
-        let routes = match ports.entry(url.to_string()) {
+        let port = match ports.entry(url.to_string()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
-                let routes = Routes::default();
-                tasks.spawn_on(route(open.await?, routes.clone()), runtime);
-                entry.insert(routes)
+                let port = Port::default();
+                tasks.spawn_on(port.clone().accept(open.await?), runtime);
+                entry.insert(port)
             }
         };
-        let mut routes = routes.lock().unwrap_or_else(PoisonError::into_inner);
-        if routes.get(group.as_bytes()).is_some_and(|route| !route.is_closed()) {
+        let routes = &mut port.lock().routes;
+        routes.retain(|_, route| !route.is_closed());
+        if routes.contains_key(group.as_bytes()) {
             return Err(io::Error::new(
                 io::ErrorKind::AddrInUse,
                 format!("the group {group:?} is already running"),
             ));
         }
-        let (sender, backlog) = mpsc::unbounded_channel();
+        let (sender, backlog) = mpsc::channel(BACKLOG);
         routes.insert(group.into(), sender);
         Ok(SocketListener::Queue(backlog.into()))
     }
+
+    /// Exempts the connection from `remote` from eviction. Connections without an address cannot be
+    /// told apart, so all current ones are exempted together.
+    pub(super) async fn trust(&self, remote: RemoteAddr) {
+        for port in self.0.lock().await.0.values() {
+            port.lock().untrusted.retain(|_, (address, _)| *address != remote);
+        }
+    }
 }
 
-/// Writes the first bytes of a connection to a shared peer port, which name the Raft group that the
-/// connection is for. `group` must be at most 255 bytes long.
-pub(super) async fn write_preamble(socket: &mut Socket, group: &str) -> io::Result<()> {
-    socket.write_all(&[MAGIC, &[group.len() as u8][..], group.as_bytes()].concat()).await
+#[derive(Clone, Default)]
+struct Port(Arc<Mutex<PortState>>);
+
+#[derive(Default)]
+struct PortState {
+    /// The backlog of each group's listener, by group name.
+    routes: BTreeMap<Vec<u8>, mpsc::Sender<Incoming>>,
+    /// The connections that may be evicted, by their tasks.
+    untrusted: BTreeMap<task::Id, (RemoteAddr, Arc<ConnectionSlot>)>,
+    refusals: ReasonThrottle,
 }
 
-async fn read_preamble(socket: &mut Socket) -> io::Result<Vec<u8>> {
-    let mut head = [0; MAGIC.len() + 1];
-    socket.read_exact(&mut head).await?;
-    let mut group = vec![0; head.strip_prefix(MAGIC).ok_or(io::ErrorKind::InvalidData)?[0].into()];
-    socket.read_exact(&mut group).await.map(|_| group)
-}
+impl Port {
+    fn lock(&self) -> MutexGuard<'_, PortState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 
-/// Accepts connections on a shared peer port, reads the name of the Raft group with which each
-/// begins, and passes the connection to that group's listener.
-async fn route(listener: SocketListener, routes: Routes) {
-    let mut unrouted = JoinSet::new();
-    let limiter = Arc::new(ConnectionLimiter::default());
-    let mut refusals = ReasonThrottle::default();
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((mut socket, remote)) => {
-                    let (slot, evicted, _) = limiter.admit(remote.host(), MAX_UNROUTED);
-                    unrouted.spawn(async move {
-                        let _slot = slot;
-                        tokio::select! {
-                            group = timeout(PREAMBLE_TIMEOUT, read_preamble(&mut socket)) => {
-                                Some((group.ok()?, (socket, remote)))
-                            }
-                            () = evicted => None,
-                        }
-                    });
-                }
+    async fn accept(self, listener: SocketListener) {
+        let mut connections = JoinSet::new();
+        let limiter = Arc::new(ConnectionLimiter::default());
+        loop {
+            let Ok((socket, remote)) = listener.accept().await else {
                 // The process has probably run out of file descriptors. Wait for some to be closed.
-                Err(_) => sleep(ACCEPT_RETRY).await,
-            },
-            Some(done) = unrouted.join_next() => if let Ok(Some((group, incoming))) = done {
-                let routes = routes.lock().unwrap_or_else(PoisonError::into_inner);
-                let address = incoming.1;
-                let route = group.as_ref().ok().and_then(|group| routes.get(group));
-                if route.is_none_or(|route| route.send(incoming).is_err())
-                    && let Some(times) = refusals.record_from(address, format_args!("{group:?}"))
-                {
-                    let group = group.ok().map(|name| String::from_utf8_lossy(&name).into_owned());
-                    tracing::info!(
-                        %address,
-                        ?group,
-                        times,
-                        "closed a peer connection for an unknown group"
-                    );
+                sleep(ACCEPT_RETRY).await;
+                continue;
+            };
+            while connections.try_join_next().is_some() {}
+            let (slot, evicted, _) = limiter.admit(remote.host(), MAX_UNTRUSTED);
+            let port = self.clone();
+            connections.spawn(async move {
+                port.lock().untrusted.insert(task::id(), (remote, slot));
+                tokio::select! {
+                    biased;
+                    () = evicted => {}
+                    () = port.serve(socket, remote) => {}
                 }
-            },
+                port.lock().untrusted.remove(&task::id());
+            });
+        }
+    }
+
+    async fn serve(&self, socket: Socket, address: RemoteAddr) {
+        let serving = async {
+            prepare(&socket)?;
+            mux::serve(socket, |group, stream| self.route(group, stream, address)).await
+        };
+        if let Err(error) = serving.await
+            && error.kind() == io::ErrorKind::InvalidData
+            && let Some(times) = self.lock().refusals.record_from(address, &error)
+        {
+            tracing::warn!(%address, %error, times, "closed a connection to the port of Raft groups");
+        }
+    }
+
+    /// Passes a stream to the listener of `group`, or else closes it.
+    fn route(&self, group: &[u8], stream: mux::Stream, address: RemoteAddr) {
+        let PortState { routes, refusals, .. } = &mut *self.lock();
+        if let Some(route) = routes.get(group).filter(|route| !route.is_closed()) {
+            // If the backlog is full, the peer tries again.
+            let _ = route.try_send((socket::other(stream), address));
+        } else if let Some(times) = refusals.record_from(address, "unknown group") {
+            let group = String::from_utf8_lossy(group);
+            tracing::info!(%address, ?group, times, "closed a peer connection for an unknown group");
         }
     }
 }

@@ -11,6 +11,8 @@ use tokio::sync::mpsc;
 
 /// The pause before `accept` is retried after an error.
 pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(10);
+/// The number of connections that are queued for a member until it accepts them.
+pub(super) const BACKLOG: usize = 64;
 
 /// A custom provider of connections between members, in place of TCP: for example a tunnel, QUIC
 /// streams, or an endpoint of the application's own server.
@@ -79,7 +81,7 @@ impl<T: Transport> AnyTransport for T {
 /// Returns a listener for the connections that `transport` accepts. A task on the current runtime
 /// accepts them until the listener is dropped.
 pub(super) fn listen(transport: Arc<dyn AnyTransport>) -> SocketListener {
-    let (accepted, backlog) = mpsc::unbounded_channel();
+    let (accepted, backlog) = mpsc::channel(BACKLOG);
     tokio::spawn(async move {
         let mut failures = LogThrottle::default();
         loop {
@@ -87,7 +89,7 @@ pub(super) fn listen(transport: Arc<dyn AnyTransport>) -> SocketListener {
                 biased;
                 () = accepted.closed() => return,
                 result = transport.accept() => match result {
-                    Ok(connection) => drop(accepted.send((connection, RemoteAddr::Local))),
+                    Ok(connection) => drop(accepted.send((connection, RemoteAddr::Local)).await),
                     Err(error) => {
                         if let Some(times) = failures.record() {
                             tracing::warn!(%error, times, "cannot accept a peer connection");

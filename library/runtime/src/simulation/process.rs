@@ -22,6 +22,8 @@ use super::world::{Filter, LinkFault, State, World};
 
 /// The wall-clock time at which a simulation begins, as a duration since the Unix epoch.
 const EPOCH: Duration = Duration::from_hours(500_000);
+/// The number of connections that a listener queues until they are accepted.
+const BACKLOG: usize = 4096;
 const SOCKET_BUFFER_BYTES: usize = 32 << 10;
 const MAX_PACKET_BYTES: usize = 16 << 10;
 /// The packet size on a link with limited bandwidth, so that large messages arrive gradually.
@@ -137,7 +139,7 @@ impl Process {
         if ports.get(&address.port()).is_some_and(|listener| !listener.is_closed()) {
             return Err(ErrorKind::AddrInUse.into());
         }
-        let (connections, backlog) = mpsc::unbounded_channel();
+        let (connections, backlog) = mpsc::channel(BACKLOG);
         ports.insert(address.port(), connections);
         Ok(SocketListener::Queue(backlog.into()))
     }
@@ -158,7 +160,7 @@ impl Process {
             || state.firewall.contains_key(&ends)
             || state.has_fault(ends, LinkFault::Refused)
             || listener.is_none_or(|it| {
-                it.send((socket::other(server), RemoteAddr::Address(from))).is_err()
+                it.try_send((socket::other(server), RemoteAddr::Address(from))).is_err()
             })
         {
             return Err(ErrorKind::ConnectionRefused.into());

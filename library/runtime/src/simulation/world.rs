@@ -80,7 +80,7 @@ pub(super) struct MachineState {
     pub(super) process: u64,
     /// The number of times that the machine's connections were reset.
     pub(super) resets: u64,
-    pub(super) ports: BTreeMap<u16, mpsc::UnboundedSender<Incoming>>,
+    pub(super) ports: BTreeMap<u16, mpsc::Sender<Incoming>>,
     pub(super) directories: BTreeMap<PathBuf, MemoryDisk>,
     /// The maximum random delay that is added to the latency of each packet.
     pub(super) max_delay: Duration,

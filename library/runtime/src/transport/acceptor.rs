@@ -14,11 +14,12 @@ use tokio::io::AsyncReadExt;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::connection::{is_end, prepare};
+use super::connection::is_end;
 use super::handshake::{HANDSHAKE_TIMEOUT, respond, serve_request};
 use super::member_list::TransportContext;
 use super::receiver::Receiver;
 use crate::connections::Role;
+use crate::host::prepare;
 use crate::predecessor::HttpHandler;
 
 /// The pause before `accept` is retried after an error.
@@ -181,6 +182,9 @@ async fn handshake(
         else {
             return Ok(None);
         };
+        if transport.is_member(connection.hello.from) {
+            transport.host.trust(remote).await;
+        }
         if connection.role == Role::Request {
             return serve_request(stream, &mut decoder, connection, &transport)
                 .await

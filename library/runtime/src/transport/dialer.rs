@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tenure_net::Url;
 use tenure_net::socket::Socket;
+use tenure_peer::Lane;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -28,13 +29,18 @@ pub(super) struct Dialer {
 
 impl Dialer {
     /// Returns the result of the next attempt that ends. `urls` must not be empty. Cancel safe.
-    pub(super) async fn next(&mut self, host: &Host, urls: &[Url]) -> (Url, io::Result<Socket>) {
+    pub(super) async fn next(
+        &mut self,
+        host: &Host,
+        urls: &[Url],
+        lane: Lane,
+    ) -> (Url, io::Result<Socket>) {
         let (url, result) = loop {
             // A waiting socket comes first, or new ones would always wait until they are stale.
             if let Some(Ok(ended)) = self.attempts.try_join_next() {
                 break ended;
             }
-            self.start_attempt(host, urls);
+            self.start_attempt(host, urls, lane);
             tokio::select! {
                 biased;
                 Some(Ok(ended)) = self.attempts.join_next() => break ended,
@@ -52,7 +58,7 @@ impl Dialer {
     }
 
     /// Starts an attempt at the next URL that has none in flight, if there is one.
-    fn start_attempt(&mut self, host: &Host, urls: &[Url]) {
+    fn start_attempt(&mut self, host: &Host, urls: &[Url], lane: Lane) {
         let mut positions = (0..urls.len()).map(|offset| (self.position + offset) % urls.len());
         let Some(position) = positions.find(|&at| !self.in_flight.contains(&urls[at])) else {
             return;
@@ -62,7 +68,7 @@ impl Dialer {
         let host = host.clone();
         self.in_flight.insert(url.clone());
         self.attempts.spawn(async move {
-            let result = timeout(HANDSHAKE_TIMEOUT, host.connect(&url)).await;
+            let result = timeout(HANDSHAKE_TIMEOUT, host.connect_lane(&url, lane)).await;
             (url, result.unwrap_or_else(|elapsed| Err(elapsed.into())))
         });
     }

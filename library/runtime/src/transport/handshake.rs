@@ -19,9 +19,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::connection::{invalid, prepare, read_frame};
+use super::connection::{invalid, read_frame};
 use super::member_list::TransportContext;
 use crate::connections::{Offer, PeerConnection, Role};
+use crate::host::prepare;
 use crate::input::{HandshakeStep, Input};
 
 /// The timeout of a handshake, for both inbound and outbound connections.
@@ -71,7 +72,7 @@ pub(super) async fn initiate(
             // Another member has responded. It may be a wiped member that was replaced, and that
             // knows no address of this cluster. Send it a hello with what this member knows about
             // it, so that it can learn that it must stop.
-            let socket = transport.host.connect(url).await?;
+            let socket = transport.host.connect_lane(url, lane).await?;
             exchange(socket, other, lane, &Role::Request, url, transport).await?;
         }
         result.map(|connection| Established { stream, decoder, connection }).map_err(refused)
@@ -142,7 +143,7 @@ pub(super) async fn send_request(
     transport: &TransportContext,
 ) -> io::Result<(Established, Witness)> {
     let role = if request == Request::Reverse { Role::Reversed } else { Role::Request };
-    let socket = timeout(HANDSHAKE_TIMEOUT, transport.host.connect(url)).await??;
+    let socket = timeout(HANDSHAKE_TIMEOUT, transport.host.connect_lane(url, lane)).await??;
     let mut established = initiate(socket, peer, lane, role, url, transport).await?;
     let Established { stream, decoder, .. } = &mut established;
     let mut out = BytesMut::new();

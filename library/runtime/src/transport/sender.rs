@@ -149,7 +149,7 @@ impl Sender {
         let transport = self.transport.clone();
         let urls = self.urls.borrow().clone();
         let dialing = async {
-            let (url, socket) = dialer.next(&transport.host, &urls).await;
+            let (url, socket) = dialer.next(&transport.host, &urls, lane).await;
             let role = Role::Sending(url.clone());
             let result = match socket {
                 Ok(socket) => handshake::initiate(socket, peer, lane, role, &url, &transport).await,
