@@ -35,8 +35,8 @@ const STAT_BLOCK_BYTES: u64 = 512;
 #[derive(Debug)]
 pub struct RealDisk {
     path: PathBuf,
-    /// The directory itself, kept open so that it can be synced.
-    directory: File,
+    /// The directory itself, kept open so that a sync needs no free file descriptor.
+    directory: Option<File>,
     /// The lock file, kept open to hold the lock. The kernel releases the lock when the process
     /// exits.
     _lock: File,
@@ -57,7 +57,7 @@ impl RealDisk {
             move |source| DiskError::Io { op, path, source }
         };
         create_directory(&path)?;
-        let directory = File::open(&path).map_err(io("open"))?;
+        let directory = Some(File::open(&path).map_err(io("open"))?);
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -88,12 +88,20 @@ impl RealDisk {
     pub fn open_for_log(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         let disk = Self { uses_direct_io: true, ..Self::open(path)? };
         #[cfg(target_os = "linux")]
-        if let Ok(flags) = ioctl_getflags(&disk.directory)
+        if let Some(directory) = &disk.directory
+            && let Ok(flags) = ioctl_getflags(directory)
             && !flags.contains(IFlags::NOCOW)
         {
-            let _ = ioctl_setflags(&disk.directory, flags | IFlags::NOCOW);
+            let _ = ioctl_setflags(directory, flags | IFlags::NOCOW);
         }
         Ok(disk)
+    }
+
+    /// Closes the directory's file descriptor, for a process with hundreds of directories. Each
+    /// sync of the directory then opens it again. The lock is still held.
+    #[must_use]
+    pub fn without_directory_handle(self) -> Self {
+        Self { directory: None, ..self }
     }
 }
 
@@ -176,7 +184,10 @@ impl Disk for RealDisk {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        self.directory.sync_all()
+        match &self.directory {
+            Some(directory) => directory.sync_all(),
+            None => File::open(&self.path)?.sync_all(),
+        }
     }
 
     fn path_of(&self, name: &str) -> PathBuf {

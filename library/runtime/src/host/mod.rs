@@ -367,11 +367,12 @@ impl Host {
     /// Opens a directory, and creates it if it does not exist.
     #[doc(hidden)]
     pub fn open_disk(&self, path: &Path, is_for_log: bool) -> Result<AnyDisk, DiskError> {
-        match &self.process {
-            None if is_for_log => RealDisk::open_for_log(path).map(AnyDisk::Real),
-            None => RealDisk::open(path).map(AnyDisk::Real),
-            Some(process) => Ok(AnyDisk::Memory(process.open_directory(path))),
-        }
+        let disk = match &self.process {
+            None if is_for_log => RealDisk::open_for_log(path)?,
+            None => RealDisk::open(path)?,
+            Some(process) => return Ok(AnyDisk::Memory(process.open_directory(path))),
+        };
+        Ok(AnyDisk::Real(if self.group.is_some() { disk.without_directory_handle() } else { disk }))
     }
 
     /// Renames a directory, atomically and durably. `to` must not exist.

@@ -138,4 +138,6 @@ async fn fifty_groups_take_one_port_sixteen_threads_and_250_mebibytes() {
     let threads = Path::new("/proc/self/task").read_dir().unwrap().count();
     let bytes = allocated_bytes(cluster.directory.path());
     assert!(threads <= 16 && bytes <= 250 << 20, "{threads} threads, {} MiB", bytes >> 20);
+    let descriptors = Path::new("/proc/self/fd").read_dir().unwrap().count();
+    assert!(descriptors <= 6 * 50, "{descriptors} descriptors");
 }
