@@ -145,10 +145,11 @@ impl<M: StateMachine> Workers<M> {
         let record = threads.spawn(Work::Log, "record", |queue| {
             Box::pin(run_record(member_disk, identity, queue, inputs.clone(), host.clone()))
         })?;
-        let apply = threads.spawn(Work::Background, "apply", |queue| {
+        let apply = threads.spawn(Work::Apply, "apply", |queue| {
             Box::pin(run_apply(queue, returns, host.clone()))
         })?;
-        let scheduling = threads.spawn(Work::Log, "scheduling", |queue| {
+        // Of the threads that Raft groups share, this one only hands out jobs, so it is idle.
+        let scheduling = threads.spawn(Work::Apply, "scheduling", |queue| {
             Box::pin(scheduling::measure(queue, inputs.clone(), host.clone()))
         })?;
         let Worker(garbage) =
@@ -262,7 +263,9 @@ async fn run_checkpoints<M: StateMachine>(
     while let Some(job) = queue.recv().await {
         let started = Instant::now();
         host.disk_latency().await;
-        let outcome = worker.run(job).map_err(|error| error.to_string())?;
+        let result;
+        (result, worker) = host.run_job(move || (worker.run(job), worker)).await;
+        let outcome = result.map_err(|error| error.to_string())?;
         if let CheckpointDone::Taken { .. } = outcome.done {
             metrics.snapshot_seconds.observe(started.elapsed().as_secs_f64());
         } else if let CheckpointDone::Copy(CopyDone::Written { len_bytes, .. }) = outcome.done {
@@ -377,7 +380,8 @@ async fn run_apply<M: StateMachine>(
 ) -> Result<(), String> {
     while let Some(job) = queue.recv().await {
         host.disk_latency().await;
-        if returns.send(Returned::Apply(job.run())).is_err() {
+        let done = host.run_job(|| job.run()).await;
+        if returns.send(Returned::Apply(done)).is_err() {
             break;
         }
     }

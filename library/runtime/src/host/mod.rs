@@ -325,6 +325,19 @@ impl Host {
         Ok(())
     }
 
+    /// Runs a long job of a [worker](Self::spawn_worker). If Raft groups share the worker's thread,
+    /// the job gets another one, so that it holds up no other group.
+    pub(crate) async fn run_job<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        if self.group.is_none() || self.is_simulated() {
+            return job();
+        }
+        let joined = tokio::task::spawn_blocking(job).await;
+        joined.unwrap_or_else(|error| resume_unwind(error.into_panic()))
+    }
+
     /// Runs a future that may block on tokio's blocking pool, or inline in a simulation. If the
     /// returned future is dropped, `work` is cancelled at its next `await`.
     #[doc(hidden)]

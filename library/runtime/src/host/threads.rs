@@ -3,8 +3,15 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
+
+/// The number of Raft groups that can run snapshot jobs at the same time, and also the number that
+/// can run slow commands. A thread for every group could leave the event loops too little CPU time.
+const MAX_JOB_THREADS: usize = 16;
+/// The idle time after which a thread for such jobs ends.
+const JOB_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// A pool of threads that run tasks. The pool shuts down when its last clone is dropped, which is
 /// allowed inside a task. The default executor, which simulations use, has no threads and runs
@@ -16,11 +23,18 @@ struct Threads(Option<Runtime>);
 
 impl Executor {
     pub(super) fn start(name: &str, threads: usize) -> io::Result<Executor> {
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(threads)
-            .thread_name(name)
-            .enable_all()
-            .build()?;
+        Executor::build(name, Builder::new_multi_thread().worker_threads(threads))
+    }
+
+    /// Starts one thread for tasks, which pass their long jobs to threads that start on demand.
+    fn start_for_jobs(name: &str) -> io::Result<Executor> {
+        let mut builder = Builder::new_multi_thread();
+        builder.max_blocking_threads(MAX_JOB_THREADS).thread_keep_alive(JOB_THREAD_KEEP_ALIVE);
+        Executor::build(name, builder.worker_threads(1))
+    }
+
+    fn build(name: &str, builder: &mut Builder) -> io::Result<Executor> {
+        let runtime = builder.thread_name(name).enable_all().build()?;
         Ok(Executor(Some(Arc::new(Threads(Some(runtime))))))
     }
 
@@ -50,13 +64,15 @@ pub(crate) enum Work {
     /// Writes to the log and to the member's metadata. Both are urgent: commits wait for the log,
     /// and new peer connections wait for the metadata.
     Log,
-    /// Snapshots and slow commands, which may take minutes.
+    /// Slow commands, for which clients wait.
+    Apply,
+    /// Snapshots, which may take minutes, and dropping large values.
     Background,
 }
 
 /// A thread pool for each kind of [`Work`].
 #[derive(Default)]
-pub(super) struct Pools([Executor; 4]);
+pub(super) struct Pools([Executor; 5]);
 
 impl Pools {
     pub(super) fn start() -> io::Result<Pools> {
@@ -64,8 +80,9 @@ impl Pools {
         Ok(Pools([
             start("event-loop", 2)?,
             start("peer-bulk", 1)?,
-            start("log", 3)?,
-            start("background", 3)?,
+            start("log", 4)?,
+            Executor::start_for_jobs("apply")?,
+            Executor::start_for_jobs("background")?,
         ]))
     }
 

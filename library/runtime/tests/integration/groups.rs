@@ -5,12 +5,16 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use tenure_runtime::{Groups, Host, Member, Options, StartError, Transport, Url};
+use tenure_runtime::{
+    Context, Groups, Host, Member, Options, SnapshotReader, SnapshotWriter, StartError,
+    StateMachine, Transport, Url,
+};
 use tokio::io::DuplexStream;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, RwLock, mpsc};
 
-use crate::cluster::{Cluster, Counter, propose, read};
+use crate::cluster::{Cluster, Counter, eventually, propose, propose_until_compacted, read};
 
 /// A transport over in-memory channels, which finds each peer by its host name.
 struct Channels {
@@ -99,6 +103,66 @@ async fn group_restarts_independently_and_only_on_its_own_directory() {
     let error = Member::start(exchanged, Counter::default()).await.unwrap_err();
     assert!(error.to_string().contains("in group one"), "{error}");
     assert_eq!(read(&start(0, "one").await.unwrap(), |counter| counter.0).await, 2);
+}
+
+/// A state machine whose snapshots, and whose command `true`, wait while `gate` is locked.
+#[derive(Clone, Default)]
+struct Gated {
+    gate: Arc<RwLock<()>>,
+    arrivals: Arc<AtomicUsize>,
+}
+
+impl Gated {
+    fn pass(&self) {
+        self.arrivals.fetch_add(1, Relaxed);
+        while self.gate.try_read().is_err() {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    }
+}
+
+impl StateMachine for Gated {
+    type Command = bool;
+    type Output = ();
+
+    fn apply(&mut self, _: &mut Context, waits: &bool) {
+        if *waits {
+            self.pass();
+        }
+    }
+
+    fn save(&self, _: &mut SnapshotWriter<'_>) -> io::Result<()> {
+        self.pass();
+        Ok(())
+    }
+
+    fn load(&mut self, _: &mut SnapshotReader<'_>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn is_slow(&self, _: &bool) -> bool {
+        true
+    }
+}
+
+#[tokio::test]
+async fn long_snapshots_and_commands_hold_up_no_other_group() {
+    let cluster = Cluster::with_snapshots(1);
+    let groups = Groups::new(Host::default()).unwrap();
+    let stuck = Gated::default();
+    let _locked = stuck.gate.write().await;
+    for number in 0..8 {
+        let options = in_group(&cluster, 0, &groups, &number.to_string());
+        let member = Member::start(options, stuck.clone()).await.unwrap();
+        tokio::spawn(async move {
+            loop {
+                let _ = member.propose(number % 2 == 0).await;
+            }
+        });
+    }
+    eventually(async || (stuck.arrivals.load(Relaxed) == 8).then_some(())).await;
+    let free = Member::start(in_group(&cluster, 0, &groups, "free"), Gated::default()).await;
+    propose_until_compacted(&free.unwrap(), true).await;
 }
 
 fn allocated_bytes(path: &Path) -> u64 {
