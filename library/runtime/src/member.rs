@@ -387,11 +387,12 @@ impl<M: StateMachine> Member<M> {
         if !leadership.borrow().is_leader || !has_successor {
             return;
         }
-        tracing::info!("transferring leadership before shutdown");
+        let group = self.host().group();
+        tracing::info!(group, "transferring leadership before shutdown");
         if self.transfer_leadership(None).await.is_ok() {
             let replaced = leadership.wait_for(|now| !now.is_leader && now.leader_id.is_some());
             if timeout(self.shared.election_timeout, replaced).await.is_err() {
-                tracing::warn!("leadership transfer timed out");
+                tracing::warn!(group, "leadership transfer timed out");
             }
         }
     }

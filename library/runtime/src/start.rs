@@ -13,6 +13,7 @@ use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, OptionNames, Replica, Started, StateMachine};
 use tokio::sync::{Mutex, broadcast, mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
+use tracing::Instrument;
 
 use crate::bootstrap::open::{Opened, open};
 use crate::bootstrap::rejoin::discover_members;
@@ -188,9 +189,10 @@ impl<M: StateMachine> Recovered<M> {
         let mut tasks = accept_peers(listeners, limits, http.as_ref(), &transport, &runtime)?;
         for (lane, tunnels) in [(Lane::Urgent, urgent_tunnels), (Lane::Bulk, bulk_tunnels)] {
             let accepting = accept_tunnels(tunnels, lane, bulk.handle(), transport.clone());
-            tasks.spawn_on(accepting, &runtime.handle());
+            tasks.spawn_on(accepting.instrument(host.span()), &runtime.handle());
         }
-        tasks.spawn_on(discover_members(transport.clone()), &runtime.handle());
+        let discovering = discover_members(transport.clone());
+        tasks.spawn_on(discovering.instrument(host.span()), &runtime.handle());
         let (requests, callers) = Callers::start(&mut tasks);
         let (publish_members, members) =
             watch::channel(ClusterMember::all(replica.applied_configuration()));
@@ -218,7 +220,8 @@ impl<M: StateMachine> Recovered<M> {
             option_names: options.option_names,
             check_invariants: host.is_simulated(),
         };
-        let event_loop = runtime.handle().spawn(event_loop::run(replica, context));
+        let event_loop =
+            runtime.handle().spawn(event_loop::run(replica, context).instrument(host.span()));
         let (report, end) = watch::channel(None);
         let supervisor = Supervisor {
             event_loop,
@@ -227,7 +230,8 @@ impl<M: StateMachine> Recovered<M> {
             ended,
             tasks,
         };
-        tokio::spawn(supervisor.run(report, host.clone(), options.data_dir, options.option_names));
+        let running = supervisor.run(report, host.clone(), options.data_dir, options.option_names);
+        tokio::spawn(running.instrument(host.span()));
         let shared = Shared {
             identity,
             host,
@@ -269,7 +273,7 @@ fn accept_peers(
             let _own = own;
             accepting.await;
         };
-        tasks.spawn_on(task, &event_loop.handle());
+        tasks.spawn_on(task.instrument(transport.host.span()), &event_loop.handle());
     }
     Ok(tasks)
 }

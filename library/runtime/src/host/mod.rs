@@ -24,6 +24,7 @@ use tenure_net::socket::{self, RemoteAddr, Socket, SocketListener};
 use tenure_net::tls::Tls;
 use tenure_net::{Listener, Url, tcp};
 use tenure_peer::Lane;
+use tracing::{Instrument, Span};
 
 use self::links::{Link, Links};
 use self::ports::Ports;
@@ -176,6 +177,13 @@ impl Host {
         self.group.as_ref().map(|(name, _)| &**name)
     }
 
+    /// Returns a span that names the member's Raft group, if it has one. It has the highest level,
+    /// so that no filter keeps a log line and drops its group.
+    pub(crate) fn span(&self) -> Span {
+        self.group()
+            .map_or_else(Span::none, |group| tracing::error_span!(parent: None, "raft", group))
+    }
+
     /// Returns the executor for a kind of work: a shared thread pool if the process runs several
     /// Raft groups, the caller's runtime in a simulation, and otherwise a new thread called `name`.
     pub(crate) fn executor(&self, work: Work, name: &str) -> io::Result<Executor> {
@@ -309,6 +317,7 @@ impl Host {
                 .unwrap_or_else(|panic| Poll::Ready(Err(panicked(name, &*panic))))
         });
         if self.is_simulated() || self.group.is_some() {
+            let caught = caught.instrument(self.span());
             self.executor(kind, name)?.handle().spawn(async move { on_end(caught.await) });
             return Ok(());
         }
@@ -334,7 +343,8 @@ impl Host {
         if self.group.is_none() || self.is_simulated() {
             return job();
         }
-        let joined = tokio::task::spawn_blocking(job).await;
+        let span = Span::current();
+        let joined = tokio::task::spawn_blocking(move || span.in_scope(job)).await;
         joined.unwrap_or_else(|error| resume_unwind(error.into_panic()))
     }
 
@@ -345,6 +355,7 @@ impl Host {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
+        let work = work.instrument(self.span());
         if self.is_simulated() {
             return work.await;
         }

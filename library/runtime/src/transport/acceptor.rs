@@ -13,6 +13,7 @@ use tenure_peer::FrameDecoder;
 use tokio::io::AsyncReadExt;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinSet};
+use tracing::Instrument;
 
 use super::connection::is_end;
 use super::handshake::{HANDSHAKE_TIMEOUT, respond, serve_request};
@@ -69,7 +70,7 @@ pub(crate) async fn accept(
                             () = evicted => Ok(None),
                         }
                     };
-                    handshakes.spawn_on(task, &handshake_runtime);
+                    handshakes.spawn_on(task.in_current_span(), &handshake_runtime);
                 }
                 // The process has probably run out of file descriptors. Wait for some to be closed.
                 Err(error) => {
@@ -99,7 +100,7 @@ pub(crate) async fn accept(
                 let host = remote.host();
                 let from = receiver.connection.hello.from;
                 let lane = receiver.connection.lane;
-                let receive = receiver.receive(stream, transport.clone());
+                let receive = receiver.receive(stream, transport.clone()).in_current_span();
                 if transport.is_member(from) {
                     members.retain(|_, open| {
                         open.iter().any(|connection| !connection.is_finished())

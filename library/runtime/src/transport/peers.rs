@@ -10,6 +10,7 @@ use tenure_replica::{LaneBounds, PeerMessage};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tracing::Instrument;
 
 use super::detour::Detour;
 use super::queue::{QueueSender, queue};
@@ -257,9 +258,10 @@ impl Peers {
             let (direct, direct_sender) = new_sender();
             let (relayed, relayed_sender) = new_sender();
             let (offers, offered) = mpsc::channel(1);
-            self.tasks.spawn(dial_for_peer(peer, lane, known_urls.clone(), self.transport.clone()));
-            self.tasks.spawn_on(direct_sender.run(offered), &executor);
-            self.tasks.spawn_on(Detour::new(relayed_sender).run(), &executor);
+            let reverse = dial_for_peer(peer, lane, known_urls.clone(), self.transport.clone());
+            self.tasks.spawn(reverse.in_current_span());
+            self.tasks.spawn_on(direct_sender.run(offered).in_current_span(), &executor);
+            self.tasks.spawn_on(Detour::new(relayed_sender).run().in_current_span(), &executor);
             SenderHandle { direct, relayed, offers }
         };
         Peer { urgent: lane(Lane::Urgent), bulk: lane(Lane::Bulk), urls, link, round_trips }

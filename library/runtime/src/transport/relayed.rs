@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tracing::Instrument;
 
 use super::connection::{invalid, is_end};
 use super::handshake::{Established, HANDSHAKE_TIMEOUT, initiate_relayed, respond};
@@ -120,7 +121,8 @@ pub(crate) async fn accept_tunnels(
             Some(_) = connections.join_next() => {}
             Some(done) = handshakes.join_next() => match done {
                 Ok((_, Ok(Some((stream, receiver))))) => {
-                    connections.spawn(receiver.receive(stream, transport.clone()));
+                    let receive = receiver.receive(stream, transport.clone());
+                    connections.spawn(receive.in_current_span());
                 }
                 Ok((peer, Err(error))) if !is_end(&error) => {
                     if let Some(times) = rejections.record(format!("{peer} {error}")) {
@@ -133,7 +135,7 @@ pub(crate) async fn accept_tunnels(
                 let peer = format!("{:x}", tunnel.peer().as_u64());
                 let transport = transport.clone();
                 let task = async move { (peer, accept(tunnel, lane, &transport).await) };
-                handshakes.spawn_on(task, &handshake_runtime);
+                handshakes.spawn_on(task.in_current_span(), &handshake_runtime);
             }
             else => return,
         }
