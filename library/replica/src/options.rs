@@ -61,6 +61,9 @@ pub struct Options {
     /// The part that the member takes in moving leadership away from slow members, and to members
     /// with a higher [election priority](crate::MemberInfo::election_priority).
     pub leader_placement: LeaderPlacement,
+    /// Whether the highest member id wins among equal election priorities. Ids are hashes or
+    /// random, so this spreads the leaders of many Raft groups over their processes.
+    pub spread_leaders: bool,
     /// The maximum number of [read replicas](tenure_raft::Learner::Stays); 0 allows none. The
     /// leader sends every entry to each of them.
     pub max_read_replicas: usize,
@@ -182,6 +185,7 @@ impl Default for Options {
             forward_retry_us: 10_000,
             max_learners: 1,
             leader_placement: LeaderPlacement::Off,
+            spread_leaders: false,
             max_read_replicas: 8,
             max_requests: 1 << 16,
             max_forward_bytes: 1 << 20,

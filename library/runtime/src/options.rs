@@ -420,6 +420,7 @@ impl Options {
         options.raft.distant_follower_us = Some(DISTANT_FOLLOWER_US);
         options.leader_placement =
             if self.leader_placement { LeaderPlacement::On } else { LeaderPlacement::MeasureOnly };
+        options.spread_leaders = self.host.group().is_some();
         options.max_read_replicas = self.max_read_replicas;
         options.checkpoint_entries = staggered(self.snapshot_entries, id);
         options.max_unsaved_bytes = self.max_unsaved_bytes;

@@ -237,8 +237,7 @@ impl Placement {
     // ---- Decisions ------------------------------------------------------------------------------
 
     fn transfer_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
-        let timeout_us = shared.options.raft.election_timeout_us;
-        let Some(mut estimates) = self.estimates(&shared.node, timeout_us) else { return };
+        let Some(mut estimates) = self.estimates(&shared.node, &shared.options) else { return };
         // The round trips of a congested leader include its own queue, which any successor would
         // inherit. On links that are merely long, entries wait no longer than estimated.
         if self.congestion.is_some()
@@ -262,7 +261,7 @@ impl Placement {
 
     /// Returns the leader's estimates. There are none while the voters change, or while a working
     /// voter has not reported yet: it may be what makes this leader fast.
-    fn estimates(&self, node: &Node, election_timeout_us: u64) -> Option<Estimates> {
+    fn estimates(&self, node: &Node, options: &Options) -> Option<Estimates> {
         let configuration = node.configuration();
         if configuration.is_joint() || !configuration.is_voter(node.id()) {
             return None;
@@ -272,7 +271,7 @@ impl Placement {
             |id| if id == node.id() { Some(&typical) } else { self.monitor.report_of(id) };
         let latency_us =
             |id, report: &LatencyReport| write_latency_us(configuration, id, report, report_of);
-        let priority = |id| self.priorities.get(&id).copied().unwrap_or(0);
+        let priority = |id| self.rank(id, configuration, options);
         let others = || configuration.voters.iter().map(|(id, _)| id).filter(|&id| id != node.id());
         let (reached, unreached): (Vec<_>, Vec<_>) =
             others().partition(|&id| node.is_caught_up(id) || typical.round_trip_us(id).is_some());
@@ -290,7 +289,7 @@ impl Placement {
                 let additional_voters = unreached
                     .iter()
                     .filter_map(|&to| report.round_trip_us(to))
-                    .filter(|&us| u64::from(us) < election_timeout_us)
+                    .filter(|&us| u64::from(us) < options.raft.election_timeout_us)
                     .count();
                 candidates.push(Candidate {
                     id,
@@ -310,6 +309,12 @@ impl Placement {
             cause: main_cause(&optimistic, optimistic_us),
             candidates,
         })
+    }
+
+    /// Returns the priority by which the policy compares `voter`: the number of voters below it.
+    fn rank(&self, voter: NodeId, configuration: &Configuration, options: &Options) -> u32 {
+        let key = |id| (self.priorities.get(&id), options.spread_leaders.then_some(id));
+        configuration.voters.iter().filter(|&(other, _)| key(other) < key(voter)).count() as u32
     }
 
     // ---- Transfers ------------------------------------------------------------------------------
