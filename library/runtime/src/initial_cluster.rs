@@ -130,6 +130,15 @@ impl InitialCluster {
             ..Configuration::from_voters(self.ids().into_keys())
         }
     }
+
+    /// Returns the URLs that this list has for `members`, which are matched by name.
+    pub(crate) fn urls_of(
+        &self,
+        members: &BTreeMap<NodeId, MemberInfo>,
+    ) -> BTreeMap<NodeId, Vec<Url>> {
+        let urls = |member: &MemberInfo| self.members.get(&member.name).cloned();
+        members.iter().filter_map(|(&id, member)| Some((id, urls(member)?))).collect()
+    }
 }
 
 /// Parses `name=url,name=url` as etcd does: a member with several URLs is listed once for each,

@@ -281,6 +281,19 @@ impl<M: StateMachine> Member<M> {
         self.change_members(MemberChange::Remove { id }, false, None).await
     }
 
+    /// Changes the peer URL of a member that has moved, or is about to. This needs a quorum: if
+    /// several members have moved, see
+    /// [`members_have_moved`](crate::Options::members_have_moved()).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeFailure::Refused`], with the reason, if the change is rejected. After
+    /// [`ChangeFailure::Failed`] the change may still have been made: check [`Member::members`].
+    pub async fn update_member(&self, id: NodeId, peer_url: &str) -> Result<(), ChangeFailure> {
+        let peer_urls = parse_peer_url(peer_url)?;
+        self.change_members(MemberChange::Update { id, peer_urls }, false, None).await
+    }
+
     /// Sets a member's election priority, which is replicated, and 0 by default. Within seconds,
     /// leadership moves to the voter with the highest priority among those that are about as fast
     /// as the fastest. Elections ignore priorities, so any voter can still take over in a failure.
@@ -431,15 +444,9 @@ impl<M: StateMachine> Member<M> {
     // ---- Internal -------------------------------------------------------------------------------
 
     async fn add(&self, peer_url: &str, learner: Learner) -> Result<NodeId, ChangeFailure> {
-        let refused = |why: String| ChangeFailure::Refused(ChangeRefusal::Unsafe { why });
-        let url = peer_url.parse::<Url>().map_err(|error| refused(error.to_string()))?;
+        let peer_urls = parse_peer_url(peer_url)?;
         let id = NodeId::new(self.host().random().max(1)).expect("not zero");
-        self.change_members(
-            MemberChange::Add { id, peer_urls: vec![url.to_string()], learner },
-            false,
-            None,
-        )
-        .await?;
+        self.change_members(MemberChange::Add { id, peer_urls, learner }, false, None).await?;
         Ok(id)
     }
 
@@ -468,5 +475,13 @@ impl<M: StateMachine> Member<M> {
             }
             response.await.map_err(|_| Failure::Interrupted)
         }
+    }
+}
+
+/// Validates a peer URL, and returns it in the form of the member list.
+fn parse_peer_url(text: &str) -> Result<Vec<String>, ChangeFailure> {
+    match text.parse::<Url>() {
+        Ok(url) => Ok(vec![url.to_string()]),
+        Err(error) => Err(ChangeFailure::Refused(ChangeRefusal::Unsafe { why: error.to_string() })),
     }
 }

@@ -71,6 +71,11 @@ pub struct Options {
     /// for disaster recovery after the permanent loss of a quorum. The option takes effect once,
     /// and again only after a start without it.
     pub force_new_cluster: bool,
+    /// Whether this member dials the other members at their URLs in `initial_cluster`, instead of
+    /// those in the member list. This is for a cluster whose members have moved together, and
+    /// cannot elect a leader. Stop the processes at the old addresses first. Once the cluster
+    /// serves, [update the member list](crate::Member::update_member), and unset the option.
+    pub members_have_moved: bool,
     /// Certificates for `https` and `unixs`, which need the Cargo feature `tls`. With a trusted CA,
     /// members authenticate each other (mTLS). Without TLS, anybody who can reach the peer port can
     /// read and change the state.
@@ -181,6 +186,7 @@ impl Options {
         client_urls: Vec<String>,
         join_existing: bool,
         force_new_cluster: bool,
+        members_have_moved: bool,
         tls: TlsSettings,
         tls_protocol: TlsProtocol,
         reuse_port: bool,
@@ -227,6 +233,7 @@ impl Options {
             client_urls: Vec::new(),
             join_existing: false,
             force_new_cluster: false,
+            members_have_moved: false,
             tls: TlsSettings::default(),
             tls_protocol: TlsProtocol::default(),
             reuse_port: false,
@@ -338,7 +345,8 @@ impl Options {
             has_ca || self.tls.is_empty() || !self.tls.requirements().contains(&true),
             "rules for the certificates of peers need tls.trusted_ca_file",
         )?;
-        if self.is_bootstrapped() { Ok(()) } else { self.founders().map(drop) }
+        let uses_initial_cluster = self.members_have_moved || !self.is_bootstrapped();
+        if uses_initial_cluster { self.founders().map(drop) } else { Ok(()) }
     }
 
     /// Whether the member has been started or restored before. If so, its data directory determines

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_net::Listener;
 use tenure_net::tls::Tls;
+use tenure_net::{Listener, Url};
 use tenure_peer::Lane;
 use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, OptionNames, Replica, Started, StateMachine};
@@ -152,6 +152,7 @@ impl<M: StateMachine> Recovered<M> {
         let identity = *replica.identity();
         let connections = Connections::new(options.protocol_versions());
         let listen_urls = options.listen_urls().expect("the listeners were bound to them");
+        let moved = moved_members(&options, &replica);
         let Options { name, client_urls, election_timeout, host, .. } = options;
         replica.publish(MemberInfo {
             name,
@@ -168,10 +169,9 @@ impl<M: StateMachine> Recovered<M> {
         let bulk = host.executor(Work::Bulk, BULK_THREAD)?;
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_member_list, member_list) = watch::channel(MemberList::from_replica(&replica));
-        let (urgent_mesh, urgent_tunnels) =
-            Mesh::new(identity.member_id, Lane::Urgent, options.peer_relay);
-        let (bulk_mesh, bulk_tunnels) =
-            Mesh::new(identity.member_id, Lane::Bulk, options.peer_relay);
+        let new_mesh = |lane| Mesh::new(identity.member_id, lane, options.peer_relay);
+        let (urgent_mesh, urgent_tunnels) = new_mesh(Lane::Urgent);
+        let (bulk_mesh, bulk_tunnels) = new_mesh(Lane::Bulk);
         let transport = Arc::new(TransportContext {
             host: host.clone(),
             inputs: inputs.clone(),
@@ -204,7 +204,7 @@ impl<M: StateMachine> Recovered<M> {
             Threads { host: host.clone(), inputs: inputs.clone(), ends, metrics: metrics.clone() };
         let context = Context {
             workers: Workers::start(log, checkpoints, (member_disk, identity), &threads)?,
-            peers: Peers::new(transport, bulk.handle(), metrics.peers.clone()),
+            peers: Peers::new(transport, moved, bulk.handle(), metrics.peers.clone()),
             inputs: queue,
             own_inputs: inputs.clone(),
             callers,
@@ -249,6 +249,18 @@ impl<M: StateMachine> Recovered<M> {
         };
         Ok(Member { shared: Arc::new(shared) })
     }
+}
+
+/// Returns the URLs that take the place of those in the member list.
+fn moved_members<M: StateMachine>(
+    options: &Options,
+    replica: &Replica<M>,
+) -> BTreeMap<NodeId, Vec<Url>> {
+    if !options.members_have_moved {
+        return BTreeMap::new();
+    }
+    let cluster = options.founders().expect("the options were checked");
+    cluster.urls_of(&MemberList::from_replica(replica).members)
 }
 
 /// Spawns an accept task for each listener, on the event loop's executor.

@@ -352,6 +352,9 @@ fn check(
     {
         return Err(StartError::RestoreIncomplete { data_dir });
     }
+    if options.members_have_moved {
+        return Ok(());
+    }
     let peer_urls =
         options.initial_advertise_peer_urls.as_deref().map(|urls| texts(urls).join(","));
     for (option, was, is) in [

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_replica::identity::IdentityFault;
 use tenure_runtime::simulation::{DirectoryCopy, Filter};
 use tenure_runtime::testing::Cluster;
-use tenure_runtime::{Member, StopError};
+use tenure_runtime::{Host, Member, Options, StopError};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Counter, eventually, in_time, propose, propose_until_compacted, read};
@@ -151,6 +151,40 @@ async fn a_moved_member_serves_and_its_old_directory_is_refused() {
     assert!(matches!(error, StopError::Refused { fault: IdentityFault::RolledBack(_), .. }));
     cluster.crash(2);
     assert_eq!(propose(&moved, 1).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_serves_after_all_its_members_have_moved() {
+    let cluster = Cluster::new(3, 3);
+    propose(&start_all(&cluster, 3).await[1], 7).await;
+    // One member takes the former address of another.
+    let machines = [SPARE, 0, SPARE + 1];
+    let mut list = Vec::new();
+    for (old, new) in (0..).zip(machines) {
+        cluster.crash(old);
+        let copy = cluster.machine(old).copy_directory("/data");
+        cluster.machine(new).replace_directory("/data", &copy);
+        list.push(format!("m{old}={}", cluster.url(new)));
+    }
+    let restart = async |have_moved| {
+        let mut members = Vec::new();
+        for (old, new) in machines.into_iter().enumerate() {
+            let options = Options::new(&format!("m{old}"), "/data", &list.join(","))
+                .host(Host::simulated(&cluster.machine(new)))
+                .members_have_moved(have_moved);
+            members.push(Member::start(options, Counter::default()).await.unwrap());
+        }
+        members
+    };
+    assert!(!serves(&restart(false).await[0]).await);
+
+    let members = restart(true).await;
+    for (member, new) in members.iter().zip(machines) {
+        member.update_member(member.id(), &cluster.url(new)).await.unwrap();
+    }
+    for member in &restart(false).await {
+        assert_eq!(read(member, |counter| counter.0).await, 7);
+    }
 }
 
 #[tokio::test(start_paused = true)]
