@@ -15,6 +15,7 @@ mod placement;
 mod proposals;
 mod relays;
 mod serde_types;
+mod shared_links;
 mod storage;
 mod tasks;
 mod upgrades;
