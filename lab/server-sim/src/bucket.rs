@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_backup::{Activity, Archive, Bucket, Encryption, Pending};
+use tenure_backup::{Activity, Bucket, ContinuousBackup, Encryption, Pending};
 use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
@@ -98,9 +98,9 @@ impl FaultyBucket {
         Random::new(state.seed).split()
     }
 
-    pub(crate) fn archive(&self, keys: &[&str]) -> Archive {
+    pub(crate) fn archive(&self, keys: &[&str]) -> ContinuousBackup {
         let keys = Encryption::from_key_file(keys.join("\n").as_bytes()).expect("valid keys");
-        Archive::new(Arc::new(self.clone()), keys)
+        ContinuousBackup::new(Arc::new(self.clone()), keys)
     }
 
     pub(crate) fn set_health(&self, health: Health) {

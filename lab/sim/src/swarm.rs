@@ -511,7 +511,7 @@ fn replica_options(
         catch_up_entries: random.pick(&[0, 5, 100]),
         catch_up_bytes: random.pick(&[0, 2_000, 64 << 20]),
         max_held_log_bytes: random.pick(&[10_000, 1 << 30]),
-        max_unarchived_bytes: 0,
+        max_backup_lag_bytes: 0,
         spread_leaders: false,
         unix_time: std::time::Duration::ZERO,
     };

@@ -35,7 +35,7 @@ const MAX_TAG_BYTES: usize = 16;
 /// The minimum length of a key in the key file. In hexadecimal digits, this is 128 bits.
 const MIN_KEY_BYTES: usize = 32;
 
-/// The encryption keys of an archive, or no encryption.
+/// The encryption keys of a backup, or no encryption.
 #[derive(Clone)]
 pub struct Encryption(Vec<Key>);
 

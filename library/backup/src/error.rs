@@ -1,4 +1,4 @@
-//! The errors of listing an archive and restoring from it.
+//! The errors of listing a backup and restoring from it.
 
 use std::fmt::{self, Write};
 use std::io;
@@ -50,7 +50,7 @@ pub enum ObjectError {
 /// The reason why a state cannot be restored.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum ArchiveError {
+pub enum ContinuousBackupError {
     /// The bucket cannot be listed.
     #[error("cannot list the backup: {0}")]
     List(io::Error),
@@ -131,9 +131,9 @@ impl fmt::Display for Candidate {
     }
 }
 
-impl From<tenure_replica::RecoveryError> for ArchiveError {
-    fn from(error: tenure_replica::RecoveryError) -> ArchiveError {
-        ArchiveError::Start(error.into())
+impl From<tenure_replica::RecoveryError> for ContinuousBackupError {
+    fn from(error: tenure_replica::RecoveryError) -> ContinuousBackupError {
+        ContinuousBackupError::Start(error.into())
     }
 }
 

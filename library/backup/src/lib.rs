@@ -4,7 +4,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-mod archive;
+mod backup;
 mod bucket;
 mod catalog;
 mod clock;
@@ -17,11 +17,11 @@ mod point;
 mod restore;
 mod upload;
 
-pub use archive::Archive;
+pub use backup::ContinuousBackup;
 pub use bucket::{Activity, Bucket, Pending};
 pub use catalog::{Branch, Catalog, Gap, Range};
 pub use encryption::Encryption;
-pub use error::{ArchiveError, Candidate, ObjectError};
+pub use error::{Candidate, ContinuousBackupError, ObjectError};
 pub use names::ReplayRecord;
 pub use point::{Moment, Point, SettingError, Target, Timeline, Timestamp};
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! The ways to identify a state in an archive: by its position in a timeline, by wall-clock time,
+//! The ways to identify a state in a backup: by its position in a timeline, by wall-clock time,
 //! or by cursor.
 
 use std::fmt;

@@ -10,6 +10,7 @@ use crate::placement::types::LeaderPlacement;
 
 /// Settings of a [`Replica`](crate::Replica). Durations are in microseconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 pub struct Options {
     /// The settings of Raft.
     pub raft: tenure_raft::Options,
@@ -135,7 +136,7 @@ pub struct Options {
     /// The maximum size of the entries that stay in the log because the continuous backup has not
     /// [archived](crate::Replica::on_archived) them yet, in bytes. Use 0 if there is no continuous
     /// backup.
-    pub max_unarchived_bytes: u64,
+    pub max_backup_lag_bytes: u64,
     /// The wall-clock time of this start, since the Unix epoch; zero if unknown. A cluster that is
     /// restored from a backup, or created by `force_new_cluster`, derives its first term from this
     /// time, so that its terms are above those of all clusters that began earlier.
@@ -205,7 +206,7 @@ impl Default for Options {
             catch_up_entries: 5_000,
             catch_up_bytes: 64 << 20,
             max_held_log_bytes: 1 << 30,
-            max_unarchived_bytes: 0,
+            max_backup_lag_bytes: 0,
             unix_time: std::time::Duration::ZERO,
         }
     }

@@ -127,7 +127,7 @@ pub struct Options {
     /// The maximum size of the log, in bytes, that is retained until a continuous backup (the crate
     /// `tenure-backup`) has uploaded it; 0 by default. Beyond this limit, or on a full disk, the
     /// log is compacted anyway, and the backup has a gap.
-    pub max_unarchived_bytes: u64,
+    pub max_backup_lag_bytes: u64,
     /// A snapshot is taken early when it would free this many bytes of
     /// memory by moving data to files; 32 MiB by default.
     pub max_unsaved_bytes: u64,
@@ -204,7 +204,7 @@ impl Options {
         quota_bytes: Option<u64>,
         snapshot_entries: u64,
         catch_up_entries: u64,
-        max_unarchived_bytes: u64,
+        max_backup_lag_bytes: u64,
         max_unsaved_bytes: u64,
         log_segment_bytes: u64,
         disk_reserve_bytes: u64,
@@ -251,7 +251,7 @@ impl Options {
             quota_bytes: None,
             snapshot_entries: 10_000,
             catch_up_entries: 5_000,
-            max_unarchived_bytes: 0,
+            max_backup_lag_bytes: 0,
             max_unsaved_bytes: 32 << 20,
             log_segment_bytes: 24 << 20,
             disk_reserve_bytes: 16 << 20,
@@ -436,7 +436,7 @@ impl Options {
         options.reserve_bytes = self.disk_reserve_bytes;
         options.quota_bytes = self.quota_bytes;
         options.catch_up_entries = self.catch_up_entries;
-        options.max_unarchived_bytes = self.max_unarchived_bytes;
+        options.max_backup_lag_bytes = self.max_backup_lag_bytes;
         options.unix_time = self.host.unix_time();
         options
     }

@@ -6,7 +6,9 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use tempfile::TempDir;
-use tenure_backup::{Archive, ArchiveError, Moment, Observer, Plan, Settings, Target};
+use tenure_backup::{
+    ContinuousBackup, ContinuousBackupError, Moment, Observer, Plan, Settings, Target,
+};
 use tenure_disk::RealDisk;
 use tenure_kv::Kv;
 use tenure_replica::{Replay, Restore};
@@ -25,7 +27,7 @@ const MAX_UNSAVED_BYTES: u64 = 128 << 20;
 #[derive(Clone, Debug)]
 pub struct BackupConfig {
     /// The backup's bucket and encryption keys.
-    pub archive: Archive,
+    pub archive: ContinuousBackup,
     /// The upload intervals, the retention and the object sizes.
     pub settings: Settings,
     /// Maximum size of the log, in bytes, that a member retains because it is not uploaded yet.
@@ -56,11 +58,11 @@ impl Recovered {
     ///
     /// Fails if the backup cannot be read or replayed, or if the temporary files cannot be written.
     pub async fn replay(
-        archive: &Archive,
+        archive: &ContinuousBackup,
         mut plan: Plan,
         work_dir: &Path,
         observer: &mut (impl Observer<Kv> + Send),
-    ) -> Result<Recovered, ArchiveError> {
+    ) -> Result<Recovered, ContinuousBackupError> {
         let directory = tempfile::Builder::new().prefix("tenure-replay-").tempdir_in(work_dir);
         let directory = directory.map_err(|source| StartError::File {
             op: "create a directory in",

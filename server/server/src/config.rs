@@ -583,7 +583,7 @@ impl Config {
             .quota_bytes(self.quota_backend_bytes)
             .snapshot_entries(self.snapshot_count)
             .catch_up_entries(self.snapshot_catchup_entries)
-            .max_unarchived_bytes(self.backup.as_ref().map_or(0, |backup| backup.max_log_bytes))
+            .max_backup_lag_bytes(self.backup.as_ref().map_or(0, |backup| backup.max_log_bytes))
             .option_names(&FLAG_NAMES)
             .host(self.host.clone())
     }

@@ -17,8 +17,8 @@ use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use tenure_backup::{
-    Archive, ArchiveError, Branch, Candidate, Catalog, ObjectError, Plan, Target, Timeline,
-    Timestamp,
+    Branch, Candidate, Catalog, ContinuousBackup, ContinuousBackupError, ObjectError, Plan, Target,
+    Timeline, Timestamp,
 };
 use tenure_server::{Recovered, revision_target};
 use tokio::signal::unix::{SignalKind, signal};
@@ -77,7 +77,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    async fn open(&self) -> Result<(Archive, Catalog), String> {
+    async fn open(&self) -> Result<(ContinuousBackup, Catalog), String> {
         let archive = open_archive(&self.backup_url, self.backup_key_file.as_deref())?;
         let catalog = archive.catalog().await.map_err(explain)?;
         if self.branches(&catalog).all(|branch| branch.ranges.is_empty()) {
@@ -196,23 +196,25 @@ fn target(text: &str) -> Result<Target, String> {
 
 /// Formats an error, and appends advice on the flag or command that helps, if there is one.
 #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
-fn explain(error: ArchiveError) -> String {
+fn explain(error: ContinuousBackupError) -> String {
     let advice = match &error {
-        ArchiveError::Ambiguous(candidates) if is_one_timeline(candidates) => {
+        ContinuousBackupError::Ambiguous(candidates) if is_one_timeline(candidates) => {
             ". Two copies of a cluster have written to this timeline: give one of these \
              points to --to"
         }
-        ArchiveError::Ambiguous(_) => ". Add --timeline, or give one of these points to --to",
-        ArchiveError::Object { why: ObjectError::WrongKey(_), .. } => {
+        ContinuousBackupError::Ambiguous(_) => {
+            ". Add --timeline, or give one of these points to --to"
+        }
+        ContinuousBackupError::Object { why: ObjectError::WrongKey(_), .. } => {
             ". --backup-key-file must contain the key that was in use at that time"
         }
-        ArchiveError::Object { why: ObjectError::NotEncrypted, .. } => {
+        ContinuousBackupError::Object { why: ObjectError::NotEncrypted, .. } => {
             ". If it was written with --backup-unencrypted, leave out --backup-key-file"
         }
-        ArchiveError::AmbiguousTime { .. } => {
+        ContinuousBackupError::AmbiguousTime { .. } => {
             ". Give one of these points to --to, or a revision that `tenure backup log` shows"
         }
-        ArchiveError::NotCovered { .. } => ". `tenure backup list` shows what it has",
+        ContinuousBackupError::NotCovered { .. } => ". `tenure backup list` shows what it has",
         _ => "",
     };
     format!("{error}{advice}")

@@ -1,6 +1,8 @@
 //! `tenure backup verify`: replays every base snapshot and the whole log, and reports gaps.
 
-use tenure_backup::{Archive, ArchiveError, Branch, Gap, Moment, ObjectError, Plan, Range};
+use tenure_backup::{
+    Branch, ContinuousBackup, ContinuousBackupError, Gap, Moment, ObjectError, Plan, Range,
+};
 use tenure_server::{Recovered, StartError};
 
 use super::progress::Progress;
@@ -38,7 +40,7 @@ pub(super) async fn verify(source: &Source, record: bool) -> Result<(), String> 
 /// verification itself could not run.
 async fn verify_branch(
     source: &Source,
-    archive: &Archive,
+    archive: &ContinuousBackup,
     branch: &Branch,
 ) -> Result<usize, String> {
     let mut failures = 0;
@@ -54,18 +56,18 @@ async fn verify_branch(
         {
             Ok(recovered) => read_values(&recovered),
             Err(
-                error @ (ArchiveError::Object {
+                error @ (ContinuousBackupError::Object {
                     why:
                         ObjectError::Bucket(_)
                         | ObjectError::NewerFormat
                         | ObjectError::DevelopmentFormat,
                     ..
                 }
-                | ArchiveError::Start(StartError::File { .. })),
+                | ContinuousBackupError::Start(StartError::File { .. })),
             ) => {
                 return Err(explain(error));
             }
-            Err(ArchiveError::Object { why: ObjectError::Missing, .. })
+            Err(ContinuousBackupError::Object { why: ObjectError::Missing, .. })
                 if has_expired(archive, first).await? =>
             {
                 print(&format!("expired {first}\n"))?;
@@ -97,7 +99,7 @@ fn read_values(recovered: &Recovered) -> Result<Moment, String> {
 /// Whether the snapshot `base` has expired from the backup while the verification was running.
 /// Lists the backup again, and checks whether the oldest snapshot of the same cluster history is
 /// now a later one.
-async fn has_expired(archive: &Archive, base: Moment) -> Result<bool, String> {
+async fn has_expired(archive: &ContinuousBackup, base: Moment) -> Result<bool, String> {
     let catalog = archive.catalog().await.map_err(explain)?;
     let oldest =
         catalog.ranges().flat_map(Range::bases).find(|it| it.point.timeline == base.point.timeline);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use tenure_backup::{Archive, Encryption, Settings};
+use tenure_backup::{ContinuousBackup, Encryption, Settings};
 use tenure_server::BackupConfig;
 
 /// The maximum of `--backup-retention` and `--backup-interval`, in days.
@@ -88,7 +88,7 @@ impl BackupArguments {
 }
 
 /// Opens the backup archive that `--backup-url` and `--backup-key-file` specify.
-pub(crate) fn open_archive(url: &str, key_file: Option<&Path>) -> Result<Archive, String> {
+pub(crate) fn open_archive(url: &str, key_file: Option<&Path>) -> Result<ContinuousBackup, String> {
     let read = |path: &Path| {
         let keys = std::fs::read(path).map_err(|error| error.to_string());
         let keys = keys
@@ -96,7 +96,7 @@ pub(crate) fn open_archive(url: &str, key_file: Option<&Path>) -> Result<Archive
         keys.map_err(|why| format!("--backup-key-file {}: {why}", path.display()))
     };
     let encryption = key_file.map_or(Ok(Encryption::none()), read)?;
-    Archive::open(url, encryption).map_err(|error| format!("--backup-url: {error}"))
+    ContinuousBackup::open(url, encryption).map_err(|error| format!("--backup-url: {error}"))
 }
 
 fn byte_count(text: &str) -> Result<u64, &'static str> {

@@ -1,7 +1,7 @@
 //! Checks two invariants of the backup: a point restores to the same state until its retention
 //! ends, and a restore either yields exactly the state at its target or fails.
 
-use tenure_backup::{ArchiveError, Moment, Point, Range, Target, Timeline, Timestamp};
+use tenure_backup::{ContinuousBackupError, Moment, Point, Range, Target, Timeline, Timestamp};
 use tenure_server::revision_target;
 use tenure_store::Cursor;
 
@@ -84,8 +84,8 @@ impl Backup {
 
     /// Whether an injected fault (a wrong encryption key or a truncated upload) explains why a
     /// state that the backup lists failed to restore with `error`.
-    fn is_excused(&self, error: &ArchiveError) -> bool {
-        matches!(error, ArchiveError::Object { .. })
+    fn is_excused(&self, error: &ContinuousBackupError) -> bool {
+        matches!(error, ContinuousBackupError::Object { .. })
             && self.has_any(&[Feature::DifferingKey, Feature::BucketTearing])
     }
 
@@ -222,20 +222,22 @@ impl Backup {
             return;
         }
         let (number, revision) = self.cluster.split_random().pick(&writes);
-        let what = match view
-            .restore(Some(range.last.point.timeline), revision_target(revision))
-            .await
-        {
-            Ok(restored)
-                if restored.head == Some(number) && restored.state.revision() == revision =>
-            {
-                return self.check_pairs(&restored);
-            }
-            Ok(restored) => format!("restores to write {:?}, not {number}", restored.head),
-            Err(ArchiveError::Ambiguous(_)) if view.has_forked(range.last.point.timeline) => return,
-            Err(error) if self.is_excused(&error) => return,
-            Err(error) => format!("does not restore: {error}"),
-        };
+        let what =
+            match view.restore(Some(range.last.point.timeline), revision_target(revision)).await {
+                Ok(restored)
+                    if restored.head == Some(number) && restored.state.revision() == revision =>
+                {
+                    return self.check_pairs(&restored);
+                }
+                Ok(restored) => format!("restores to write {:?}, not {number}", restored.head),
+                Err(ContinuousBackupError::Ambiguous(_))
+                    if view.has_forked(range.last.point.timeline) =>
+                {
+                    return;
+                }
+                Err(error) if self.is_excused(&error) => return,
+                Err(error) => format!("does not restore: {error}"),
+            };
         self.cluster.report.fail("restore-equals-history", format!("revision {revision} {what}"));
     }
 
@@ -252,7 +254,7 @@ impl Backup {
         let restored = match view.restore(is_explicit.then_some(timeline), Target::Time(time)).await
         {
             Ok(restored) => restored,
-            Err(ArchiveError::AmbiguousTime { earliest, .. }) => {
+            Err(ContinuousBackupError::AmbiguousTime { earliest, .. }) => {
                 return self.check_ambiguity(view, time, earliest).await;
             }
             Err(error) => {

@@ -1,6 +1,8 @@
 //! Lists and restores a copy of the bucket, as an operator would.
 
-use tenure_backup::{Archive, ArchiveError, Catalog, Moment, Range, Target, Timeline};
+use tenure_backup::{
+    Catalog, ContinuousBackup, ContinuousBackupError, Moment, Range, Target, Timeline,
+};
 use tenure_kv::Kv;
 use tenure_replica::Restore;
 use tenure_runtime::simulation::MemoryDisk;
@@ -15,7 +17,7 @@ use crate::cluster::Cluster;
 pub(super) struct View<'a> {
     cluster: &'a Cluster,
     pub(super) bucket: FaultyBucket,
-    archive: Archive,
+    archive: ContinuousBackup,
     catalog: Catalog,
 }
 
@@ -70,7 +72,7 @@ impl View<'_> {
         &self,
         timeline: Option<Timeline>,
         target: Target,
-    ) -> Result<Restored, ArchiveError> {
+    ) -> Result<Restored, ContinuousBackupError> {
         let mut plan = self.archive.plan(&self.catalog, timeline, target).await?;
         plan.max_unsaved_bytes = 50_000;
         let restore =

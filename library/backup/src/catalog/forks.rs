@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::{Branch, Range, contiguous_runs};
-use crate::archive::Archive;
+use crate::backup::ContinuousBackup;
 use crate::error::ObjectError;
 use crate::listing::Listing;
 use crate::names::{BaseName, Directory, LogName};
@@ -32,7 +32,7 @@ struct Draft {
     bases: Vec<BaseName>,
 }
 
-impl Archive {
+impl ContinuousBackup {
     /// Groups the objects of one backup directory into branches (linear histories of the Raft log).
     /// There are several branches only if two diverged copies of the cluster have written to the
     /// directory. Fails only if a request to the bucket fails.

@@ -1,6 +1,6 @@
-//! The catalog of the states that can be restored from an archive.
+//! The catalog of the states that can be restored from a backup.
 //!
-//! An archive consists of timelines. A timeline has one [`Branch`], unless two copies of a cluster
+//! An backup consists of timelines. A timeline has one [`Branch`], unless two copies of a cluster
 //! have written to it. A branch has one [`Range`], unless it has gaps.
 
 mod forks;
@@ -8,8 +8,8 @@ mod forks;
 use std::io;
 
 pub(crate) use self::forks::HashCache;
-use crate::archive::Archive;
-use crate::error::ArchiveError;
+use crate::backup::ContinuousBackup;
+use crate::error::ContinuousBackupError;
 use crate::listing::Listing;
 use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
 use crate::point::{Moment, Timeline, Timestamp};
@@ -66,7 +66,7 @@ pub struct Gap {
     pub to: Timestamp,
 }
 
-impl Archive {
+impl ContinuousBackup {
     /// Lists the bucket, and returns the catalog of all states that can be restored from it.
     ///
     /// Without the encryption key, the histories of two diverged copies of a cluster may appear as
@@ -74,12 +74,14 @@ impl Archive {
     ///
     /// # Errors
     ///
-    /// Returns [`ArchiveError::List`] if a request to the bucket fails.
-    pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
+    /// Returns [`ContinuousBackupError::List`] if a request to the bucket fails.
+    pub async fn catalog(&self) -> Result<Catalog, ContinuousBackupError> {
         let mut branches = Vec::new();
-        for listing in Listing::group(self.list(None).await.map_err(ArchiveError::List)?) {
+        for listing in Listing::group(self.list(None).await.map_err(ContinuousBackupError::List)?) {
             branches.extend(
-                self.branches(&listing, &mut HashCache::new()).await.map_err(ArchiveError::List)?,
+                self.branches(&listing, &mut HashCache::new())
+                    .await
+                    .map_err(ContinuousBackupError::List)?,
             );
         }
         branches.sort_by_key(|branch| branch.uploaded().time);

@@ -15,7 +15,7 @@ pub(super) struct Key {
 impl Key {
     #[expect(clippy::unnecessary_wraps, reason = "it fails in a build without encryption")]
     pub(super) fn new(secret: &[u8]) -> Result<Key, SettingError> {
-        let hash = digest(&SHA256, &[b"tenure archive key id", secret].concat());
+        let hash = digest(&SHA256, &[b"tenure backup key id", secret].concat());
         let id = u64::from_le_bytes(*hash.as_ref().first_chunk().expect("a hash is longer"));
         Ok(Key { id: id.max(1), secret: secret.to_vec() })
     }
@@ -44,7 +44,7 @@ impl Key {
     fn derive(&self, salt: &[u8]) -> LessSafeKey {
         let extracted = Salt::new(HKDF_SHA256, salt).extract(&self.secret);
         let key =
-            extracted.expand(&[b"tenure archive object"], &AES_256_GCM).expect("a key is short");
+            extracted.expand(&[b"tenure backup object"], &AES_256_GCM).expect("a key is short");
         LessSafeKey::new(UnboundKey::from(key))
     }
 }

@@ -1,17 +1,17 @@
 //! Resolves a restore target to exactly one state. A target that matches several states is an
 //! error.
 
-use crate::archive::Archive;
+use crate::backup::ContinuousBackup;
 use crate::catalog::{Branch, Catalog, HashCache, Range};
 use crate::clock::Span;
-use crate::error::{ArchiveError, Candidate};
+use crate::error::{Candidate, ContinuousBackupError};
 use crate::names::{LogName, Name, Object};
 use crate::point::{Moment, Point, Target, Timeline, Timestamp};
 
 /// A restore point, and the range of restorable states that contains it.
 type Located<'a> = (&'a Range, Point);
 
-impl Archive {
+impl ContinuousBackup {
     /// Resolves a restore target to a position in the backed-up log, and the restorable range that
     /// contains it. Only a replay can resolve a `Target::Cursor` exactly, so for such a target the
     /// position may be later than the target.
@@ -20,7 +20,7 @@ impl Archive {
         catalog: &'a Catalog,
         timeline: Option<Timeline>,
         target: Target,
-    ) -> Result<Located<'a>, ArchiveError> {
+    ) -> Result<Located<'a>, ContinuousBackupError> {
         let named = if let Target::Point(point) = target { Some(point.timeline) } else { timeline };
         let mut branches: Vec<&Branch> = catalog.branches().iter().collect();
         branches
@@ -33,7 +33,7 @@ impl Archive {
         let mut located = Vec::new();
         for branch in branches {
             let found = match self.locate_in(branch, target).await {
-                Err(error @ ArchiveError::List(_)) => return Err(error),
+                Err(error @ ContinuousBackupError::List(_)) => return Err(error),
                 // A point that is not found is certainly not on this branch. Any other target may
                 // refer to this branch even though the branch's backup does not cover it.
                 Err(_) if matches!(target, Target::Point(_)) => continue,
@@ -52,14 +52,14 @@ impl Archive {
             located.push(found);
         }
         match located[..] {
-            [] => Err(ArchiveError::NotCovered { before: None, after: None }),
+            [] => Err(ContinuousBackupError::NotCovered { before: None, after: None }),
             // The branches of a timeline share the states before their fork.
             [Some(first), ..]
                 if located.iter().all(|it| it.is_some_and(|(_, point)| point == first.1)) =>
             {
                 Ok(first)
             }
-            _ => Err(ArchiveError::Ambiguous(candidates)),
+            _ => Err(ContinuousBackupError::Ambiguous(candidates)),
         }
     }
 
@@ -67,7 +67,7 @@ impl Archive {
         &self,
         branch: &'a Branch,
         target: Target,
-    ) -> Result<Located<'a>, ArchiveError> {
+    ) -> Result<Located<'a>, ContinuousBackupError> {
         let index = match target {
             Target::Latest if branch.replay_beyond_end().is_some() => None,
             Target::Latest => Some(branch.uploaded().point.index),
@@ -93,7 +93,7 @@ impl Archive {
         let point = self.point_at(branch, index).await?;
         match target {
             Target::Point(wanted) if wanted.contradicts(point) => {
-                Err(ArchiveError::OtherBranch(point))
+                Err(ContinuousBackupError::OtherBranch(point))
             }
             Target::Point(wanted) if point.hash.is_none() => Ok((range, wanted)),
             _ => Ok((range, point)),
@@ -102,7 +102,7 @@ impl Archive {
 
     /// Returns the restore point for the entry at `index` in `branch`. The point has no log hash if
     /// the object that holds the entry cannot be read.
-    async fn point_at(&self, branch: &Branch, index: u64) -> Result<Point, ArchiveError> {
+    async fn point_at(&self, branch: &Branch, index: u64) -> Result<Point, ContinuousBackupError> {
         let timeline = branch.timeline();
         if let Some(base) =
             branch.ranges.iter().flat_map(Range::bases).find(|base| base.point.index == index)
@@ -113,7 +113,7 @@ impl Archive {
         let hash = self.hash_at(branch.directory, log, index, &mut HashCache::new()).await;
         let unknown = Point { timeline, index, hash: None };
         Ok(hash
-            .map_err(ArchiveError::List)?
+            .map_err(ContinuousBackupError::List)?
             .map_or(unknown, |hash| Point::new(timeline, index, hash)))
     }
 
@@ -126,7 +126,7 @@ impl Archive {
         &self,
         branch: &Branch,
         time: Timestamp,
-    ) -> Result<Option<u64>, ArchiveError> {
+    ) -> Result<Option<u64>, ContinuousBackupError> {
         // If a clock has jumped over the target, it may have been behind by as much before.
         let jump_us = branch.log.iter().map(|log| log.jump_over_us(time)).max().unwrap_or(0);
         let min_time = Timestamp(time.0.saturating_sub(jump_us));
@@ -171,14 +171,14 @@ impl Archive {
             let predecessor = branch.log.iter().rfind(|log| log.last == name.after);
             let before = predecessor.map(|log| log.moment(branch.timeline()).into());
             let name = Name(branch.directory, Object::Log(name)).to_string();
-            return Err(ArchiveError::Object { name, why, before, after: None });
+            return Err(ContinuousBackupError::Object { name, why, before, after: None });
         }
         if let Some((certain, possible)) = certain.zip(cut.possible)
             && certain < possible
         {
             let earliest = self.point_at(branch, certain).await?;
             let latest = self.point_at(branch, possible).await?;
-            return Err(ArchiveError::AmbiguousTime { earliest, latest });
+            return Err(ContinuousBackupError::AmbiguousTime { earliest, latest });
         }
         Ok(index)
     }
@@ -209,10 +209,10 @@ impl Cut {
     }
 }
 
-fn not_covered(branch: &Branch, target: Target) -> ArchiveError {
+fn not_covered(branch: &Branch, target: Target) -> ContinuousBackupError {
     let before = branch.ranges.iter().map(|range| range.last).rfind(|last| follows(target, last));
     let after = branch.ranges.iter().map(|range| range.first).find(|first| precedes(target, first));
-    ArchiveError::NotCovered { before: before.map(Box::new), after: after.map(Box::new) }
+    ContinuousBackupError::NotCovered { before: before.map(Box::new), after: after.map(Box::new) }
 }
 
 fn precedes(target: Target, moment: &Moment) -> bool {

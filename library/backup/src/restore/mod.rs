@@ -13,9 +13,9 @@ use tenure_replica::{Replay, Restore};
 use tenure_runtime::unstable::{Manifest, restore_member};
 use tenure_runtime::{Options, StartError, StateMachine};
 
-use crate::archive::Archive;
+use crate::backup::ContinuousBackup;
 use crate::catalog::{Catalog, Range};
-use crate::error::{ArchiveError, ObjectError};
+use crate::error::{ContinuousBackupError, ObjectError};
 use crate::format::Log;
 use crate::names::{BaseName, LogName, Name, Object};
 use crate::point::{Moment, Point, Target, Timeline, Timestamp};
@@ -117,7 +117,12 @@ impl Plan {
 
     /// Builds the error for an unusable object, with the nearest states that can be restored
     /// without it. `reached` is the last state that was replayed successfully.
-    fn failure(&self, object: Object, why: ObjectError, reached: Option<Moment>) -> ArchiveError {
+    fn failure(
+        &self,
+        object: Object,
+        why: ObjectError,
+        reached: Option<Moment>,
+    ) -> ContinuousBackupError {
         let index = if let Object::Log(log) = object { log.last } else { self.base().index + 1 };
         // If the key, the format or the bucket is at fault, the next base may fail in the same way,
         // so it is not suggested.
@@ -130,7 +135,7 @@ impl Plan {
         );
         let after = self.range.bases().find(|base| is_local && base.point.index >= index);
         let name = Name(self.range.directory, object).to_string();
-        ArchiveError::Object {
+        ContinuousBackupError::Object {
             name,
             why,
             before: reached.map(Box::new),
@@ -139,9 +144,9 @@ impl Plan {
     }
 }
 
-impl Archive {
+impl ContinuousBackup {
     /// Creates the data directory of a member of a new cluster, as [`tenure_runtime::restore`]
-    /// does, with the state at `target`. `timeline` is required if the archive has several, unless
+    /// does, with the state at `target`. `timeline` is required if the backup has several, unless
     /// the target is a point. `machine` must be in its initial state. Returns the restored point.
     ///
     /// All members must start from the same state, or they reject each other. Restore the first
@@ -149,15 +154,15 @@ impl Archive {
     ///
     /// # Errors
     ///
-    /// Fails if the target is a cursor, and for the reasons in [`ArchiveError`]. After an error the
-    /// member cannot be started, but the restore can be repeated.
+    /// Fails if the target is a cursor, and for the reasons in [`ContinuousBackupError`]. After an
+    /// error the member cannot be started, but the restore can be repeated.
     pub async fn restore<M: StateMachine>(
         &self,
         options: &Options,
         machine: M,
         timeline: Option<Timeline>,
         target: Target,
-    ) -> Result<Point, ArchiveError> {
+    ) -> Result<Point, ContinuousBackupError> {
         options.check().map_err(StartError::from)?;
         if matches!(target, Target::Cursor { .. }) {
             return Err(StartError::Backup(std::io::Error::other(
@@ -166,7 +171,7 @@ impl Archive {
             .into());
         }
         let plan = self.plan(&self.catalog().await?, timeline, target).await?;
-        let archive = self.clone();
+        let backup = self.clone();
         let point = plan.last;
         let own = options.clone();
         let restore = async move {
@@ -175,7 +180,7 @@ impl Archive {
                 ^ point.index.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let load = |disk| async move {
                 let restore = Restore::begin(disk, machine)?;
-                archive.replay(&plan, restore, &mut ()).await.map(|(replay, _)| replay.finish())
+                backup.replay(&plan, restore, &mut ()).await.map(|(replay, _)| replay.finish())
             };
             restore_member(&own, id, load).await.map(|()| point)
         };
@@ -189,7 +194,7 @@ impl Archive {
         catalog: &Catalog,
         timeline: Option<Timeline>,
         target: Target,
-    ) -> Result<Plan, ArchiveError> {
+    ) -> Result<Plan, ContinuousBackupError> {
         let (range, last) = self.locate(catalog, timeline, target).await?;
         let is_before = |base: &BaseName| match target {
             // A base with exactly that cursor may be past the target: it may include later entries
@@ -210,7 +215,7 @@ impl Archive {
         plan: &Plan,
         mut restore: Restore<M, D>,
         observer: &mut (impl Observer<M> + Send),
-    ) -> Result<(Replay<M, D>, Moment), ArchiveError> {
+    ) -> Result<(Replay<M, D>, Moment), ContinuousBackupError> {
         let plan = &mut plan.clone();
         let manifest = self.fetch_any_base(plan, &mut restore, observer).await?;
         let base = plan.base();
@@ -255,7 +260,7 @@ impl Archive {
         let reached = replayer.moment();
         match failure {
             _ if reached.point.contradicts(plan.last) => {
-                Err(ArchiveError::OtherBranch(reached.point))
+                Err(ContinuousBackupError::OtherBranch(reached.point))
             }
             _ if replayer.is_done() && !plan.target.precedes_cursor(reached.cursor) => {
                 Ok((replayer.replay, reached))
@@ -264,9 +269,11 @@ impl Archive {
                 Err(plan.failure(Object::Log(name), why, Some(reached)))
             }
             _ if replayer.is_done() => {
-                Err(ArchiveError::NotCovered { before: None, after: Some(reached.into()) })
+                Err(ContinuousBackupError::NotCovered { before: None, after: Some(reached.into()) })
             }
-            _ => Err(ArchiveError::NotCovered { before: Some(reached.into()), after: None }),
+            _ => {
+                Err(ContinuousBackupError::NotCovered { before: Some(reached.into()), after: None })
+            }
         }
     }
 
@@ -277,12 +284,12 @@ impl Archive {
         plan: &mut Plan,
         restore: &mut Restore<M, D>,
         observer: &mut (impl Observer<M> + Send),
-    ) -> Result<Manifest, ArchiveError> {
+    ) -> Result<Manifest, ContinuousBackupError> {
         loop {
             let result = self.fetch_base(plan, restore, observer).await;
             let is_unusable = matches!(
                 &result,
-                Err(ArchiveError::Object { why, .. }) if !matches!(why, ObjectError::Bucket(_))
+                Err(ContinuousBackupError::Object { why, .. }) if !matches!(why, ObjectError::Bucket(_))
             );
             if !is_unusable || !plan.may_fall_back || plan.base == 0 {
                 return result;
@@ -297,7 +304,7 @@ impl Archive {
         plan: &Plan,
         restore: &mut Restore<M, D>,
         observer: &mut (impl Observer<M> + Send),
-    ) -> Result<Manifest, ArchiveError> {
+    ) -> Result<Manifest, ContinuousBackupError> {
         let directory = plan.range.directory;
         let base = plan.base();
         let total = base.parts as usize + plan.log().len();
@@ -322,10 +329,10 @@ impl Archive {
         &self,
         names: Vec<Name>,
     ) -> impl Stream<Item = Result<bytes::Bytes, ObjectError>> + Unpin + Send + use<> {
-        let archive = self.clone();
+        let backup = self.clone();
         let spawn = move |name| {
-            let archive = archive.clone();
-            tokio::spawn(async move { archive.get(name).await.map(|(content, _)| content) })
+            let backup = backup.clone();
+            tokio::spawn(async move { backup.get(name).await.map(|(content, _)| content) })
         };
         stream::iter(names)
             .map(spawn)
@@ -381,7 +388,7 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
         name: &LogName,
         log: Log,
         observer: &mut impl Observer<M>,
-    ) -> Result<(), ArchiveError> {
+    ) -> Result<(), ContinuousBackupError> {
         let plan = self.plan;
         let before = self.moment();
         let failure = |why| plan.failure(Object::Log(*name), why, Some(before));

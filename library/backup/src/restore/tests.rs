@@ -8,7 +8,9 @@ use bytes::Bytes;
 use crate::bucket::memory::Memory;
 use crate::listing::Listing;
 use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
-use crate::{Archive, ArchiveError, Encryption, Point, Target, Timeline, Timestamp};
+use crate::{
+    ContinuousBackup, ContinuousBackupError, Encryption, Point, Target, Timeline, Timestamp,
+};
 
 fn lifetime(uptime_s: u64, retention_s: u32) -> Lifetime {
     Lifetime { uptime_ms: 1000 * uptime_s, retention_s }
@@ -50,7 +52,7 @@ fn timeline(id: u64, bases: &[BaseName], log: &[LogName]) -> Listing {
     }
 }
 
-fn archive(timelines: &[&Listing]) -> Archive {
+fn backup(timelines: &[&Listing]) -> ContinuousBackup {
     let bucket = Memory::default();
     for Listing { directory, objects } in timelines {
         bucket.objects().extend(
@@ -58,20 +60,20 @@ fn archive(timelines: &[&Listing]) -> Archive {
         );
     }
     bucket.objects().insert("0/README".to_owned(), Bytes::new());
-    Archive::new(Arc::new(bucket), Encryption::none())
+    ContinuousBackup::new(Arc::new(bucket), Encryption::none())
 }
 
 async fn spans(listing: &Listing) -> Vec<(u64, u64)> {
-    let catalog = archive(&[listing]).catalog().await.unwrap();
+    let catalog = backup(&[listing]).catalog().await.unwrap();
     catalog.ranges().map(|range| (range.first.point.index, range.last.point.index)).collect()
 }
 
 async fn find(
-    archive: &Archive,
+    backup: &ContinuousBackup,
     timeline: Option<u64>,
     target: Target,
-) -> Result<u64, ArchiveError> {
-    Ok(archive.plan(&archive.catalog().await?, timeline.map(Timeline), target).await?.last.index)
+) -> Result<u64, ContinuousBackupError> {
+    Ok(backup.plan(&backup.catalog().await?, timeline.map(Timeline), target).await?.last.index)
 }
 
 fn time(time: u64) -> Target {
@@ -89,34 +91,37 @@ async fn range_is_a_base_snapshot_and_the_contiguous_log_after_it() {
 
 #[tokio::test]
 async fn a_range_restores_from_the_time_of_its_base_although_its_log_begins_later() {
-    let archive = archive(&[&timeline(0, &[base(10), base(40)], &[log(10, 20), log(40, 50)])]);
-    assert_eq!(find(&archive, None, time(45)).await.unwrap(), 40);
-    let in_gap = find(&archive, None, time(39)).await;
-    assert!(matches!(in_gap, Err(ArchiveError::NotCovered { .. })), "{in_gap:?}");
+    let backup = backup(&[&timeline(0, &[base(10), base(40)], &[log(10, 20), log(40, 50)])]);
+    assert_eq!(find(&backup, None, time(45)).await.unwrap(), 40);
+    let in_gap = find(&backup, None, time(39)).await;
+    assert!(matches!(in_gap, Err(ContinuousBackupError::NotCovered { .. })), "{in_gap:?}");
 }
 
 #[tokio::test]
 async fn a_clock_that_is_set_back_does_not_extend_a_range_into_the_past() {
     let set_back = at(5, LogName { lifetime: lifetime(41, 0), ..log(40, 40) });
-    let archive = archive(&[&timeline(0, &[base(40)], &[log(40, 40), set_back, log(40, 50)])]);
-    let before_range = find(&archive, None, time(30)).await;
-    assert!(matches!(before_range, Err(ArchiveError::NotCovered { .. })), "{before_range:?}");
+    let backup = backup(&[&timeline(0, &[base(40)], &[log(40, 40), set_back, log(40, 50)])]);
+    let before_range = find(&backup, None, time(30)).await;
+    assert!(
+        matches!(before_range, Err(ContinuousBackupError::NotCovered { .. })),
+        "{before_range:?}"
+    );
 }
 
 #[tokio::test]
 async fn a_base_whose_clock_was_behind_does_not_extend_its_range_into_a_gap() {
     let behind = BaseName { time: Timestamp(5), ..base(40) };
     let log = [log(10, 20), log(40, 40), log(40, 50)];
-    let archive = archive(&[&timeline(0, &[base(10), behind], &log)]);
-    let in_gap = find(&archive, None, time(30)).await;
-    assert!(matches!(in_gap, Err(ArchiveError::NotCovered { .. })), "{in_gap:?}");
-    assert_eq!(find(&archive, None, time(45)).await.unwrap(), 40);
+    let backup = backup(&[&timeline(0, &[base(10), behind], &log)]);
+    let in_gap = find(&backup, None, time(30)).await;
+    assert!(matches!(in_gap, Err(ContinuousBackupError::NotCovered { .. })), "{in_gap:?}");
+    assert_eq!(find(&backup, None, time(45)).await.unwrap(), 40);
 }
 
 #[tokio::test]
 async fn the_last_upload_of_a_stopping_member_does_not_move_the_end_of_a_range_back() {
     let end_time = async |log: &[LogName]| {
-        let catalog = archive(&[&timeline(0, &[base(10)], log)]).catalog().await.unwrap();
+        let catalog = backup(&[&timeline(0, &[base(10)], log)]).catalog().await.unwrap();
         catalog.ranges().next().unwrap().last.time.0
     };
     let by_leader = at(25, log(10, 20));
@@ -138,15 +143,16 @@ async fn the_last_upload_of_a_stopping_member_does_not_move_the_end_of_a_range_b
 async fn gaps_before_between_and_after_the_ranges_are_reported() {
     let orphan = LogName { has_base: true, lifetime: lifetime(5, 1000), ..log(0, 5) };
     let log = [orphan, log(5, 20), log(40, 50), log(60, 70)];
-    let archive = archive(&[&timeline(0, &[10, 40].map(base), &log)]);
-    let gaps = archive.catalog().await.unwrap().branches()[0].gaps();
+    let backup = backup(&[&timeline(0, &[10, 40].map(base), &log)]);
+    let gaps = backup.catalog().await.unwrap().branches()[0].gaps();
     assert_eq!(
         gaps.iter().map(|gap| (gap.from.0, gap.to.0)).collect::<Vec<_>>(),
         [(5, 10), (20, 40), (50, 70)]
     );
     for (target, nearest) in [(time(30), [Some(20), Some(40)]), (Target::Latest, [Some(50), None])]
     {
-        let Err(ArchiveError::NotCovered { before, after }) = find(&archive, None, target).await
+        let Err(ContinuousBackupError::NotCovered { before, after }) =
+            find(&backup, None, target).await
         else {
             panic!("{target:?} is in a gap")
         };
@@ -159,14 +165,14 @@ async fn a_log_that_ends_before_its_last_replay_has_a_gap_and_no_latest_state() 
     let mut listing = timeline(0, &[base(10)], &[log(5, 20), log(20, 30)]);
     let replay = ReplayRecord { index: 30, time: Timestamp(31), is_ok: true };
     listing.objects.insert(Object::Replay(replay), 1);
-    assert_eq!(find(&archive(&[&listing]), None, Target::Latest).await.unwrap(), 30);
+    assert_eq!(find(&backup(&[&listing]), None, Target::Latest).await.unwrap(), 30);
 
     listing.objects.remove(&Object::Log(log(20, 30)));
-    let archive = archive(&[&listing]);
-    let gaps = archive.catalog().await.unwrap().branches()[0].gaps();
+    let backup = backup(&[&listing]);
+    let gaps = backup.catalog().await.unwrap().branches()[0].gaps();
     assert_eq!(gaps.iter().map(|gap| (gap.from.0, gap.to.0)).collect::<Vec<_>>(), [(20, 31)]);
-    let latest = find(&archive, None, Target::Latest).await;
-    let Err(ArchiveError::NotCovered { before: Some(before), .. }) = latest else {
+    let latest = find(&backup, None, Target::Latest).await;
+    let Err(ContinuousBackupError::NotCovered { before: Some(before), .. }) = latest else {
         panic!("{latest:?}")
     };
     assert_eq!(before.point.index, 20);
@@ -175,27 +181,30 @@ async fn a_log_that_ends_before_its_last_replay_has_a_gap_and_no_latest_state() 
 #[tokio::test]
 async fn a_timeline_must_be_named_even_if_only_one_has_the_target() {
     let lost = timeline(0, &[base(10)], &[log(10, 20)]);
-    let archive = archive(&[&lost, &timeline(1, &[base(5)], &[log(5, 15), log(15, 90)])]);
+    let backup = backup(&[&lost, &timeline(1, &[base(5)], &[log(5, 15), log(15, 90)])]);
     for target in [Target::Latest, time(21)] {
-        let found = find(&archive, None, target).await;
-        assert!(matches!(found, Err(ArchiveError::Ambiguous(all)) if all.len() == 2));
+        let found = find(&backup, None, target).await;
+        assert!(matches!(found, Err(ContinuousBackupError::Ambiguous(all)) if all.len() == 2));
     }
-    assert_eq!(find(&archive, Some(0), Target::Latest).await.unwrap(), 20);
-    assert_eq!(find(&archive, Some(1), time(21)).await.unwrap(), 15);
+    assert_eq!(find(&backup, Some(0), Target::Latest).await.unwrap(), 20);
+    assert_eq!(find(&backup, Some(1), time(21)).await.unwrap(), 15);
 }
 
 #[tokio::test]
 async fn a_point_names_one_branch_of_a_timeline_that_has_forked() {
     let copy = LogName { log_hash: 99, ..log(20, 30) };
-    let archive =
-        archive(&[&timeline(0, &[base(10)], &[log(10, 20), log(20, 30), copy, log(30, 40)])]);
+    let backup =
+        backup(&[&timeline(0, &[base(10)], &[log(10, 20), log(20, 30), copy, log(30, 40)])]);
     let point = |index, hash| Target::Point(Point { timeline: Timeline(0), index, hash });
     for target in [point(20, None), point(30, Some(30)), point(30, Some(99)), time(25)] {
-        assert!(find(&archive, None, target).await.is_ok(), "{target:?}");
+        assert!(find(&backup, None, target).await.is_ok(), "{target:?}");
     }
     for target in [point(30, None), Target::Latest, time(35)] {
         assert!(
-            matches!(find(&archive, Some(0), target).await, Err(ArchiveError::Ambiguous(_))),
+            matches!(
+                find(&backup, Some(0), target).await,
+                Err(ContinuousBackupError::Ambiguous(_))
+            ),
             "{target:?}"
         );
     }
@@ -204,22 +213,22 @@ async fn a_point_names_one_branch_of_a_timeline_that_has_forked() {
 #[tokio::test]
 async fn a_time_that_two_clocks_have_shown_names_both_candidates() {
     let log = [log(10, 20), log(20, 30), at(1, log(30, 40)), log(40, 50), log(50, 60)];
-    let archive = archive(&[&timeline(0, &[base(10)], &log)]);
-    let Err(ArchiveError::AmbiguousTime { earliest, latest }) =
-        find(&archive, None, time(25)).await
+    let backup = backup(&[&timeline(0, &[base(10)], &log)]);
+    let Err(ContinuousBackupError::AmbiguousTime { earliest, latest }) =
+        find(&backup, None, time(25)).await
     else {
         panic!("the third leader's clock was behind")
     };
     assert_eq!([earliest.index, latest.index], [20, 40]);
-    assert_eq!(find(&archive, None, time(55)).await.unwrap(), 50);
-    assert_eq!(find(&archive, None, time(60)).await.unwrap(), 60);
+    assert_eq!(find(&backup, None, time(55)).await.unwrap(), 50);
+    assert_eq!(find(&backup, None, time(60)).await.unwrap(), 60);
 }
 
 #[tokio::test]
 async fn a_range_does_not_end_before_the_cursor_of_its_base() {
     let listing =
         timeline(0, &[BaseName { cursor: 7, ..base(10) }], &[LogName { cursor: 3, ..log(5, 12) }]);
-    assert!(find(&archive(&[&listing]), None, Target::Cursor { first: 7, last: 7 }).await.is_ok());
+    assert!(find(&backup(&[&listing]), None, Target::Cursor { first: 7, last: 7 }).await.is_ok());
 }
 
 #[tokio::test]

@@ -99,7 +99,7 @@ impl<M: StateMachine> Writer<'_, M> {
     /// Downloads an object, and returns the id of its encryption key, or `None` if the object is
     /// missing or unusable.
     async fn key_of(&self, object: Object) -> io::Result<Option<u64>> {
-        match self.context.archive.get(Name(self.directory, object)).await {
+        match self.context.backup.get(Name(self.directory, object)).await {
             Err(ObjectError::Bucket(error)) => Err(error),
             result => Ok(result.ok().map(|(_, key_id)| key_id)),
         }
@@ -123,12 +123,12 @@ impl<M: StateMachine> Writer<'_, M> {
     async fn survey(&self, survey: &mut Survey) -> io::Result<()> {
         let context = self.context;
         let tail = self.await_tail(|_| true).await;
-        let listed = context.archive.list(Some(self.directory)).await?;
+        let listed = context.backup.list(Some(self.directory)).await?;
         let own =
             Listing::group(listed).into_iter().find(|listing| listing.directory == self.directory);
         let listing =
             own.unwrap_or(Listing { directory: self.directory, objects: BTreeMap::new() });
-        let branches = context.archive.branches(&listing, &mut survey.hashes).await?;
+        let branches = context.backup.branches(&listing, &mut survey.hashes).await?;
         survey.hashes.retain(|&(log, _), _| listing.objects.contains_key(&Object::Log(log)));
         // A machine that was reverted to a snapshot of its memory continues without an election.
         // Its uploads cause no visible fork if the objects at the same indexes have expired, so
@@ -203,7 +203,7 @@ impl<M: StateMachine> Writer<'_, M> {
         progress.log_bytes = listing.log_bytes(
             listing.log().filter(|log| log.after >= base.index && log.last > base.index),
         );
-        survey.is_base_obsolete = key_id != self.context.archive.encryption.key_id()
+        survey.is_base_obsolete = key_id != self.context.backup.encryption.key_id()
             || failed_replay
                 .is_some_and(|replay| base.index <= replay.index && base.time <= replay.time);
         Ok(())
@@ -322,7 +322,7 @@ impl<M: StateMachine> Writer<'_, M> {
         for batch in runs.flat_map(|run| run.chunks(MAX_CONCURRENT_DELETES)).collect::<Vec<_>>() {
             let deletes = batch
                 .iter()
-                .map(|&object| self.context.archive.delete(Name(self.directory, object)));
+                .map(|&object| self.context.backup.delete(Name(self.directory, object)));
             // A bucket may be configured to reject deletes, to protect the backup.
             if let Err(error) = try_join_all(deletes).await {
                 return self.context.failed("delete expired objects", &error).await;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tenure_raft::{ClusterTime, Entry, Index, RoleKind, Term};
 use tenure_replica::{BackupProgress, Position, Replica};
-use tenure_runtime::metrics::ArchiveMetrics;
+use tenure_runtime::metrics::BackupMetrics;
 use tenure_runtime::{Member, StateMachine};
 use tokio::time::{Instant, sleep};
 
 use super::settings::Settings;
-use crate::archive::Archive;
+use crate::backup::ContinuousBackup;
 use crate::clock::ClockSample;
 use crate::error::ObjectError;
 use crate::names::Name;
@@ -45,10 +45,10 @@ impl Mark {
     }
 }
 
-/// The state that the backup's tasks share: the member, its archive, the settings and the retry
+/// The state that the backup's tasks share: the member, its backup, the settings and the retry
 /// state.
 pub(super) struct Context<M: StateMachine> {
-    pub(super) archive: Archive,
+    pub(super) backup: ContinuousBackup,
     pub(super) member: Member<M>,
     pub(super) settings: Settings,
     /// The time at which a failure was last logged.
@@ -56,12 +56,12 @@ pub(super) struct Context<M: StateMachine> {
 }
 
 impl<M: StateMachine> Context<M> {
-    pub(super) fn new(archive: Archive, member: Member<M>, settings: Settings) -> Self {
-        Context { archive, member, settings, last_logged: Mutex::default() }
+    pub(super) fn new(backup: ContinuousBackup, member: Member<M>, settings: Settings) -> Self {
+        Context { backup, member, settings, last_logged: Mutex::default() }
     }
 
-    pub(super) fn metrics(&self) -> &ArchiveMetrics {
-        &self.member.metrics().archive
+    pub(super) fn metrics(&self) -> &BackupMetrics {
+        &self.member.metrics().backup
     }
 
     // ---- The member ---------------------------------------------------------------------------

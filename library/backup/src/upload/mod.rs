@@ -24,16 +24,16 @@ use tokio::time::{sleep, timeout};
 use self::context::{Context, RETRY_DELAY};
 pub use self::settings::Settings;
 use self::writer::Writer;
-use crate::archive::Archive;
+use crate::backup::ContinuousBackup;
 use crate::names::{Name, Object};
 use crate::point::{SettingError, Timestamp};
 
-impl Archive {
+impl ContinuousBackup {
     /// Runs the backup's tasks until `member` stops. Call this on every member, and configure each
-    /// member with [`max_unarchived_bytes`](field@tenure_runtime::Options::max_unarchived_bytes).
+    /// member with [`max_backup_lag_bytes`](field@tenure_runtime::Options::max_backup_lag_bytes).
     ///
     /// Failures, and even panics in the bucket's implementation, never stop the member. They are
-    /// logged, counted in the member's [metrics](tenure_runtime::metrics::ArchiveMetrics), and
+    /// logged, counted in the member's [metrics](tenure_runtime::metrics::BackupMetrics), and
     /// retried.
     ///
     /// # Errors
@@ -45,7 +45,7 @@ impl Archive {
         settings: Settings,
     ) -> Result<(), SettingError> {
         let host = member.host().clone();
-        member.metrics().archive.started_us.set(Timestamp::from_unix(host.unix_time()).0 as i64);
+        member.metrics().backup.started_us.set(Timestamp::from_unix(host.unix_time()).0 as i64);
         settings.check()?;
         let context = Context::new(self.clone(), member, settings);
         // Encrypting and signing megabytes would hold up the caller's other tasks.
@@ -60,7 +60,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Uploads the entries that `member` has applied and the archive lacks. Call this before a
+    /// Uploads the entries that `member` has applied and the backup lacks. Call this before a
     /// clean shutdown, when the member accepts no more proposals and [`upload`](Self::upload) is
     /// still running. The member need not be the leader, and needs no quorum.
     ///
@@ -119,7 +119,7 @@ async fn check_leader<M: StateMachine>(context: &Context<M>) {
         context.metrics().has_replay_failed.set(0);
         context.metrics().has_gap.set(0);
         let Some(name) = Name::parse(&context.archived().await.object) else { continue };
-        match context.archive.get(name).await {
+        match context.backup.get(name).await {
             Ok(_) => context.on_readable(),
             Err(why) => context.on_unreadable(name, &why),
         }

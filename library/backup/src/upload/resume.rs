@@ -162,7 +162,7 @@ fn new_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Director
 /// since a listing may lack the newest objects.
 async fn list<M: StateMachine>(context: &Context<M>, known: Option<Name>) -> Vec<Listing> {
     loop {
-        match context.archive.list(None).await {
+        match context.backup.list(None).await {
             Ok(mut listed) => {
                 listed.extend(known.map(|name| (name.to_string(), 0)));
                 let mut listings = Listing::group(listed);
@@ -220,7 +220,7 @@ async fn may_be_abandoned<M: StateMachine>(
     others.objects.remove(&known.1);
     let Some(end) = others.end() else { return false };
     loop {
-        match context.archive.get(known).await {
+        match context.backup.get(known).await {
             Err(ObjectError::Missing) => break,
             Err(ObjectError::Bucket(error)) => context.failed("read the backup", &error).await,
             Ok(_) | Err(_) => return false,
@@ -260,7 +260,7 @@ async fn continue_timeline<M: StateMachine>(
     let mut start = Start { directory, tail: None, uptime_ms: 0 };
     let end = listing.end();
     for &name in listing.log().rev().take(MAX_UNREADABLE) {
-        let log = match context.archive.get_log(directory, name).await {
+        let log = match context.backup.get_log(directory, name).await {
             Ok(log) => log,
             Err(ObjectError::Missing | ObjectError::Damaged) => continue,
             Err(why) => return Err((Name(directory, Object::Log(name)), why)),
@@ -314,7 +314,7 @@ async fn uptime_of_bases<M: StateMachine>(
 ) -> Result<u64, Unreadable> {
     for &base in listing.bases().rev() {
         let name = Name(listing.directory, Object::Base(base));
-        match context.archive.get(name).await {
+        match context.backup.get(name).await {
             Ok(_) => return Ok(base.lifetime.uptime_ms),
             Err(ObjectError::Missing | ObjectError::Damaged) => {}
             Err(why) => return Err((name, why)),

@@ -123,9 +123,9 @@ impl<'a, M: StateMachine> Writer<'a, M> {
         let context = self.context;
         let name = Name(self.directory, object).to_string();
         let sealed =
-            context.archive.encryption.seal(&name, context.member.host().random_bytes(), bytes);
+            context.backup.encryption.seal(&name, context.member.host().random_bytes(), bytes);
         for _ in 0..attempts {
-            if let Err(error) = context.archive.put(&name, sealed.clone()).await {
+            if let Err(error) = context.backup.put(&name, sealed.clone()).await {
                 context.failed("upload", &error).await;
                 continue;
             }
@@ -149,7 +149,7 @@ impl<'a, M: StateMachine> Writer<'a, M> {
     }
 
     async fn read_back(&self, name: &str, sealed: &Bytes) -> Result<(), ObjectError> {
-        let stored = self.context.archive.get_sealed(name).await?;
+        let stored = self.context.backup.get_sealed(name).await?;
         if stored == *sealed { Ok(()) } else { Err(ObjectError::Damaged) }
     }
 }

@@ -406,7 +406,7 @@ impl<M: StateMachine> EventLoop<M> {
         metrics.is_leader.set(is_leader.into());
         metrics.commit_index.set(node.log().commit_index().0 as i64);
         metrics.applied_index.set(node.log().last_applied().0 as i64);
-        metrics.archive.update(self.replica.archived());
+        metrics.backup.update(self.replica.archived());
         assert!(
             self.context.leadership.borrow().raft_term <= node.current_term().0,
             "the published term never decreases"

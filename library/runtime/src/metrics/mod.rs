@@ -1,6 +1,6 @@
 //! A member's metrics, as types of the `prometheus-client` crate.
 
-mod archive;
+mod backup;
 mod elections;
 mod peers;
 
@@ -14,7 +14,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use tenure_raft::NodeId;
 
-pub use self::archive::{ArchiveAges, ArchiveMetrics};
+pub use self::backup::{BackupAges, BackupMetrics};
 pub use self::elections::Elections;
 pub use self::peers::PeerMetrics;
 pub(crate) use self::peers::{Link, RoundTrips};
@@ -54,7 +54,7 @@ pub struct Metrics {
     /// The time that it takes to save a snapshot.
     pub snapshot_seconds: Histogram,
     /// Metrics of the continuous backup, if one is configured.
-    pub archive: ArchiveMetrics,
+    pub backup: BackupMetrics,
 }
 
 impl Metrics {
@@ -74,7 +74,7 @@ impl Metrics {
             disk_stalls: Counter::default(),
             fsync_seconds: seconds(),
             snapshot_seconds: seconds(),
-            archive: ArchiveMetrics::default(),
+            backup: BackupMetrics::default(),
         }
     }
 
@@ -121,7 +121,7 @@ impl Metrics {
             all.fsync_seconds,
         );
         raft.register("snapshot_duration_seconds", "Saving a snapshot", all.snapshot_seconds);
-        all.archive.register(raft.sub_registry_with_prefix("archive"));
+        all.backup.register(raft.sub_registry_with_prefix("backup"));
         raft.register("peer_sent_bytes", "Bytes sent to a peer", all.peers.sent_bytes);
         raft.register(
             "peer_received_bytes",

@@ -129,7 +129,7 @@ async fn metrics(State(handle): State<Handle>) -> Response {
                 status,
                 auth_revision,
                 feature_level: service.member().feature_level(),
-                backup: service.member().metrics().archive.clone(),
+                backup: service.member().metrics().backup.clone(),
                 unix_time: service.host().unix_time(),
                 writes,
                 clients,

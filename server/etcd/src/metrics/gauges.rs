@@ -8,7 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use tenure_raft::NodeId;
-use tenure_runtime::metrics::ArchiveMetrics;
+use tenure_runtime::metrics::BackupMetrics;
 use tenure_service::admission::memory_budget::Usage;
 use tenure_service::{Limit, WatchGauges};
 use tenure_store::OperationCounts;
@@ -25,7 +25,7 @@ pub(crate) struct ScrapeInput {
     pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
     pub(crate) feature_level: u8,
-    pub(crate) backup: ArchiveMetrics,
+    pub(crate) backup: BackupMetrics,
     pub(crate) unix_time: Duration,
     /// The bytes of writes in flight, and their limit.
     pub(crate) writes: Usage,

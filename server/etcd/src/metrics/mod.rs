@@ -191,7 +191,7 @@ impl Metrics {
         );
     }
 
-    fn register_cluster(&mut self, MemberMetrics { elections, peers, archive, .. }: MemberMetrics) {
+    fn register_cluster(&mut self, MemberMetrics { elections, peers, backup, .. }: MemberMetrics) {
         let registry = &mut self.registry;
         registry.register(
             "etcd_server_leader_changes_seen",
@@ -201,22 +201,22 @@ impl Metrics {
         registry.register(
             "tenure_backup_uploaded_bytes",
             "Bytes uploaded to the continuous backup",
-            archive.uploaded_bytes,
+            backup.uploaded_bytes,
         );
         registry.register(
             "tenure_backup_failures",
             "Requests to the backup's bucket that have failed",
-            archive.failures,
+            backup.failures,
         );
         registry.register(
             "tenure_backup_gaps",
             "How often writes were lost to the continuous backup",
-            archive.gaps,
+            backup.gaps,
         );
         registry.register(
             "tenure_backup_has_gap",
             "Whether the backup's current timeline has a gap (leader only)",
-            archive.has_gap,
+            backup.has_gap,
         );
         registry.register(
             "tenure_elections",

@@ -108,7 +108,7 @@ fn members_on_full_disks_read_delete_compact_restart_and_continue() {
 #[test]
 fn log_that_is_held_for_a_dead_bucket_is_released_without_refusing_a_put() {
     let options =
-        Options { max_unarchived_bytes: 1 << 30, catch_up_bytes: RESERVE_BYTES, ..options() };
+        Options { max_backup_lag_bytes: 1 << 30, catch_up_bytes: RESERVE_BYTES, ..options() };
     let mut cluster = Cluster::with_size(1, options);
     cluster.disks(1).log.set_capacity_bytes(Some(10 * (16 << 10)));
     cluster.await_leader();

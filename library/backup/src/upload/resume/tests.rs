@@ -5,7 +5,7 @@ use tenure_runtime::Member;
 use tokio::time::sleep;
 
 use crate::upload::tests::{Counter, SETTLED, crashed_member, start};
-use crate::{Archive, Settings};
+use crate::{ContinuousBackup, Settings};
 
 /// The numbers of writes after the state to which the cluster is rolled back.
 struct Writes {
@@ -23,20 +23,20 @@ async fn write(member: &Member<Counter>, count: usize, amount: u64) {
 
 async fn assert_begins_one_timeline(writes: Writes, catch_up_entries: u64) {
     // Two runs with the same seed have the same log and timeline.
-    let (future, bucket, archive) = crashed_member().await;
-    write(&start(&future, 0, &archive).await, writes.abandoned, 1).await;
+    let (future, bucket, backup) = crashed_member().await;
+    write(&start(&future, 0, &backup).await, writes.abandoned, 1).await;
     future.crash(0);
     let abandoned = bucket.objects().clone();
-    let timeline = archive.catalog().await.unwrap().branches()[0].timeline();
+    let timeline = backup.catalog().await.unwrap().branches()[0].timeline();
 
     // One member plays both leaders, so the second has the report of the first.
     let (cluster, _, other_archive) = crashed_member().await;
     let options = cluster.options(0).snapshot_entries(8).catch_up_entries(catch_up_entries);
     let member = Member::start(options, Counter::default()).await.unwrap();
-    let lead = async |archive: &Archive, count| {
+    let lead = async |backup: &ContinuousBackup, count| {
         tokio::select! {
             biased;
-            result = archive.upload(member.clone(), Settings::default()) => panic!("{result:?}"),
+            result = backup.upload(member.clone(), Settings::default()) => panic!("{result:?}"),
             () = async { sleep(SETTLED).await; write(&member, count, 2).await } => {}
         }
     };
@@ -44,14 +44,14 @@ async fn assert_begins_one_timeline(writes: Writes, catch_up_entries: u64) {
     let reported = member.inspect(|replica| replica.archived().object.clone()).await.unwrap();
     assert!(reported.starts_with(&timeline.to_string()) && !abandoned.contains_key(&reported));
     write(&member, writes.not_uploaded, 2).await;
-    lead(&archive, 0).await;
+    lead(&backup, 0).await;
     // The next leader continues the new timeline.
-    lead(&archive, 0).await;
+    lead(&backup, 0).await;
 
     let mut objects = bucket.objects().clone();
     objects.retain(|name, _| name.starts_with(&timeline.to_string()));
     assert!(objects.keys().eq(abandoned.keys()), "the old timeline has changed");
-    assert_eq!(archive.catalog().await.unwrap().branches().len(), 2);
+    assert_eq!(backup.catalog().await.unwrap().branches().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -173,9 +173,9 @@ impl Retention {
     /// backup needs, given a checkpoint at `covered`.
     ///
     /// Writes take priority: the backup gets a gap rather than letting the log exceed
-    /// `max_unarchived_bytes` or fill the disk.
+    /// `max_backup_lag_bytes` or fill the disk.
     fn unneeded_by_archive(&self, options: &Options, space: &DiskSpace, covered: u64) -> Index {
-        let max_bytes = if space.is_short() { 0 } else { options.max_unarchived_bytes };
+        let max_bytes = if space.is_short() { 0 } else { options.max_backup_lag_bytes };
         if max_bytes == 0 {
             return Index(covered);
         }
@@ -189,6 +189,6 @@ impl Retention {
         let log = node.log();
         let start =
             self.log_size.start_of(log.snapshot().last_included.index.0, options.reserve_bytes);
-        options.max_unarchived_bytes > 0 && log.start().index.max(self.archived.index).0 < start
+        options.max_backup_lag_bytes > 0 && log.start().index.max(self.archived.index).0 < start
     }
 }

@@ -10,7 +10,7 @@ use tenure_replica::BackupProgress;
 /// The metrics of a continuous backup. Times are in microseconds since 1970, and 0 if unknown.
 #[derive(Clone, Default)]
 #[non_exhaustive]
-pub struct ArchiveMetrics {
+pub struct BackupMetrics {
     /// The time at which the backup task was started on this member.
     pub started_us: Gauge,
     /// The timestamp of the newest state that was uploaded.
@@ -43,10 +43,10 @@ pub struct ArchiveMetrics {
     pub has_replay_failed: Gauge,
 }
 
-/// The time that has passed since each timestamp in [`ArchiveMetrics`].
+/// The time that has passed since each timestamp in [`BackupMetrics`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub struct ArchiveAges {
+pub struct BackupAges {
     /// The age of the newest state that was uploaded.
     pub uploaded: Duration,
     /// The age of the newest state that is known to be restorable.
@@ -55,18 +55,18 @@ pub struct ArchiveAges {
     pub replayed: Duration,
 }
 
-impl ArchiveMetrics {
+impl BackupMetrics {
     /// Returns the ages of `uploaded_us`, `verified_us` and `replayed_us` at `unix_time`, or `None`
     /// if there is no continuous backup.
     ///
     /// An unknown timestamp is replaced by the start time of the backup task. Ages are absolute
     /// differences, so that a future timestamp from a wrong clock does not look fresh.
-    pub fn ages(&self, unix_time: Duration) -> Option<ArchiveAges> {
+    pub fn ages(&self, unix_time: Duration) -> Option<BackupAges> {
         let known = |gauge: &Gauge| Some(gauge.get() as u64).filter(|&time_us| time_us != 0);
         let fallback_us = known(&self.started_us).or(known(&self.uploaded_us))?;
         let age =
             |gauge| unix_time.abs_diff(Duration::from_micros(known(gauge).unwrap_or(fallback_us)));
-        Some(ArchiveAges {
+        Some(BackupAges {
             uploaded: age(&self.uploaded_us),
             verified: age(&self.verified_us),
             replayed: age(&self.replayed_us),

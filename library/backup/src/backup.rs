@@ -1,5 +1,5 @@
-//! The `Archive` type: a bucket and its encryption keys. Every request to the bucket is made in
-//! this module, with a timeout.
+//! The `ContinuousBackup` type: a bucket and its encryption keys. Every request to the bucket is
+//! made in this module, with a timeout.
 
 use std::io;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ const LIST_TIMEOUT: Duration = Duration::from_hours(1);
 /// A handle to the continuous backup of one cluster: its bucket and encryption keys. Cheap to
 /// clone.
 #[derive(Clone, Debug)]
-pub struct Archive {
+pub struct ContinuousBackup {
     bucket: Arc<dyn Bucket>,
     pub(crate) encryption: Arc<Encryption>,
 }
 
-impl Archive {
-    /// Opens the archive at `s3://BUCKET/PREFIX` or `file:///DIRECTORY`, without sending any
+impl ContinuousBackup {
+    /// Opens the backup at `s3://BUCKET/PREFIX` or `file:///DIRECTORY`, without sending any
     /// request.
     ///
     /// For S3, the endpoint, the region, the credentials, the proxy and the CAs come from the same
@@ -41,13 +41,13 @@ impl Archive {
     /// # Errors
     ///
     /// Fails if the URL or one of these settings is invalid.
-    pub fn open(url: &str, encryption: Encryption) -> Result<Archive, SettingError> {
-        Ok(Archive::new(bucket::open(url)?, encryption))
+    pub fn open(url: &str, encryption: Encryption) -> Result<ContinuousBackup, SettingError> {
+        Ok(ContinuousBackup::new(bucket::open(url)?, encryption))
     }
 
-    /// Creates an archive on any implementation of [`Bucket`].
-    pub fn new(bucket: Arc<dyn Bucket>, encryption: Encryption) -> Archive {
-        Archive { bucket, encryption: Arc::new(encryption) }
+    /// Creates a backup on any implementation of [`Bucket`].
+    pub fn new(bucket: Arc<dyn Bucket>, encryption: Encryption) -> ContinuousBackup {
+        ContinuousBackup { bucket, encryption: Arc::new(encryption) }
     }
 
     /// Lists the names and sizes of the objects in `directory`, or in the whole bucket if
