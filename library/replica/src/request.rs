@@ -37,6 +37,9 @@ pub enum ChangeFailure {
     /// The change was refused; the membership is unchanged.
     #[error(transparent)]
     Refused(ChangeRefusal),
+    /// The peer URL is malformed, for this reason; nothing was requested.
+    #[error("{0}")]
+    InvalidUrl(String),
     /// The request failed without a decision on the change, for example by a timeout.
     #[error(transparent)]
     Failed(Failure),

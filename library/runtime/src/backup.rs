@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use tenure_disk::AnyDisk;
-use tenure_raft::{ClusterTime, Entry, EntryId, Index};
+use tenure_raft::{ClusterTime, Entry, EntryId, Index, Term};
 use tenure_replica::{BackupProgress, Failure, FirstCheckpoint, Restore, StateMachine};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{MutexGuard, mpsc};
@@ -42,7 +42,7 @@ pub struct BackupInfo {
     /// The index of the last entry that the backup includes.
     pub index: Index,
     /// The term of the last entry that the backup includes.
-    pub term: u64,
+    pub term: Term,
     /// The cluster time of the last entry that the backup includes.
     pub time: ClusterTime,
     /// The [name](StateMachine::name) of the state machine.
@@ -170,7 +170,7 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
 
 /// Creates the data directory of one member of a new cluster from a [backup](Member::backup).
 /// Restore the same backup on every member in
-/// [`Options::initial_cluster`](field@Options::initial_cluster), and then start the members as
+/// [`Options::initial_cluster`](Options::initial_cluster()), and then start the members as
 /// usual. `machine` must be in its initial state.
 ///
 /// Cluster time continues from the backup's time. Indexes continue at least 2³² above the backup's,
@@ -250,7 +250,7 @@ impl BackupInfo {
     fn new(id: u64, Manifest { snapshot, state_machine, .. }: &Manifest) -> BackupInfo {
         let EntryId { index, term } = snapshot.last_included;
         let state_machine = state_machine.clone();
-        BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine }
+        BackupInfo { id, index, term, time: snapshot.time, state_machine }
     }
 }
 

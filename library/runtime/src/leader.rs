@@ -9,7 +9,7 @@ use crate::member::Member;
 /// A handle to a member for one term in which it is the leader: see [`Member::while_leader`].
 pub struct Leader<M: StateMachine> {
     member: Member<M>,
-    term: u64,
+    term: Term,
 }
 
 impl<M: StateMachine> Member<M> {
@@ -60,7 +60,7 @@ impl<M: StateMachine> Member<M> {
 impl<M: StateMachine> Leader<M> {
     /// The term of this leadership. The term is higher than that of every earlier leader, even
     /// across a restore, so it can serve as a fencing token.
-    pub fn term(&self) -> u64 {
+    pub fn term(&self) -> Term {
         self.term
     }
 
@@ -77,9 +77,7 @@ impl<M: StateMachine> Leader<M> {
     /// Fails like [`Member::propose`], and with
     /// [`Failure::LeaderChanged`](crate::Failure::LeaderChanged) once the term has ended.
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
-        self.member
-            .propose_if(command, Conditions { term: Some(Term(self.term)), session: None })
-            .await
+        self.member.propose_if(command, Conditions { term: Some(self.term), session: None }).await
     }
 }
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_net::Url;
-use tenure_raft::{Index, Learner, NodeId};
+use tenure_raft::{Index, Learner, NodeId, Term};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, Conditions, Failure, FileId, Identity, MemberChange, Notice,
-    Replica, ReplicaStatus, StateMachine,
+    ChangeFailure, Conditions, Failure, FileId, Identity, MemberChange, Notice, Replica,
+    ReplicaStatus, StateMachine,
 };
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
@@ -38,7 +38,7 @@ pub(crate) struct Shared<M: StateMachine> {
     pub(crate) members: watch::Receiver<Vec<ClusterMember>>,
     /// The term in which this member is the leader; `None` if it is not the leader, or has not yet
     /// applied an entry of that term.
-    pub(crate) led_term: watch::Receiver<Option<u64>>,
+    pub(crate) led_term: watch::Receiver<Option<Term>>,
     pub(crate) applied: watch::Receiver<Index>,
     pub(crate) notices: broadcast::WeakSender<Notice>,
     pub(crate) metrics: Metrics,
@@ -84,7 +84,7 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     ///
     /// The [`ProposeError`] says whether the command may have been applied. Without a quorum, the
-    /// proposal fails after the [request timeout](field@crate::Options::request_timeout).
+    /// proposal fails after the [request timeout](crate::Options::request_timeout()).
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
         self.request(|reply| Request::Propose(command, Proposer { reply, guard: None })).await?
     }
@@ -127,7 +127,7 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     ///
     /// Without a quorum, the read fails after the [request
-    /// timeout](field@crate::Options::request_timeout). A failed read is always safe to retry.
+    /// timeout](crate::Options::request_timeout()). A failed read is always safe to retry.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
@@ -178,13 +178,15 @@ impl<M: StateMachine> Member<M> {
 
     /// Reports that one of the state machine's files could not be read. The member soon takes a
     /// snapshot, during which the state machine sees the file marked as
-    /// [damaged](crate::FileInfo::is_damaged). Under overload the report may be dropped.
+    /// damaged. Under overload the report may be dropped.
+    #[doc(hidden)]
     pub fn report_damage(&self, id: FileId) {
         let _ = self.shared.inputs.try_send(Input::Damaged(id));
     }
 
-    /// Changes [`max_unsaved_bytes`](field@crate::Options::max_unsaved_bytes), for example after
+    /// Changes [`max_unsaved_bytes`](crate::Options::max_unsaved_bytes()), for example after
     /// the process's memory limit has changed. Does nothing if the member has stopped.
+    #[doc(hidden)]
     pub async fn set_max_unsaved_bytes(&self, bytes: u64) {
         let _ = self.shared.inputs.send(Input::MaxUnsavedBytes(bytes)).await;
     }
@@ -225,7 +227,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Adds a member with the given peer URL, and returns its id. Start the new member with
-    /// [`join_existing`](field@crate::Options::join_existing). It is a learner until it has
+    /// [`join_existing`](crate::Options::join_existing()). It is a learner until it has
     /// caught up, and is then promoted to a voter automatically (thesis §4.2.1).
     ///
     /// # Errors
@@ -302,7 +304,6 @@ impl<M: StateMachine> Member<M> {
     ///
     /// Returns [`ChangeFailure::Refused`] if there is no such member. After
     /// [`ChangeFailure::Failed`] the change may still have been made: check [`Member::members`].
-    /// The request times out if the leader runs a release without priorities.
     pub async fn set_election_priority(
         &self,
         id: NodeId,
@@ -331,7 +332,7 @@ impl<M: StateMachine> Member<M> {
     /// `None` (thesis §3.10). Only the leader can start a transfer. Watch [`Member::leadership`]
     /// for the outcome.
     ///
-    /// [Leader placement](field@crate::Options::leader_placement) respects an explicit target: it
+    /// [Leader placement](crate::Options::leader_placement()) respects an explicit target: it
     /// stays the leader until a priority changes, it becomes clearly slower, or
     /// another member reaches more voters.
     ///
@@ -379,20 +380,22 @@ impl<M: StateMachine> Member<M> {
 
     // ---- Stopping -------------------------------------------------------------------------------
 
-    /// Stops the member gracefully: calls [`Member::resign`], and then [`Member::stop`].
+    /// Stops the member gracefully: a leader transfers leadership, and waits up to an election
+    /// timeout for its successor, before it calls [`Member::stop`].
     ///
     /// # Errors
     ///
     /// Returns the same error as [`Member::stopped`].
     pub async fn shutdown(&self) -> Result<(), StopError> {
-        self.resign().await;
+        self.begin_shutdown().await;
         self.stop(None).await
     }
 
     /// If this member is the leader, transfers leadership to another voter, and waits up to an
     /// election timeout for the new leader. Whatever its role, the member then receives no
     /// automatic transfers until it restarts.
-    pub async fn resign(&self) {
+    #[doc(hidden)]
+    pub async fn begin_shutdown(&self) {
         let _ = self.shared.inputs.send(Input::BeginShutdown).await;
         let mut leadership = self.leadership();
         let has_successor =
@@ -482,6 +485,6 @@ impl<M: StateMachine> Member<M> {
 fn parse_peer_url(text: &str) -> Result<Vec<String>, ChangeFailure> {
     match text.parse::<Url>() {
         Ok(url) => Ok(vec![url.to_string()]),
-        Err(error) => Err(ChangeFailure::Refused(ChangeRefusal::Unsafe { why: error.to_string() })),
+        Err(error) => Err(ChangeFailure::InvalidUrl(error.to_string())),
     }
 }

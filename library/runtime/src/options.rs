@@ -1,5 +1,7 @@
 //! The settings of a member.
 
+mod settings;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_replica::{EarlyCommit, FeatureLevel, LeaderPlacement, OptionNames};
 use tenure_wal::MAX_BATCH_BYTES;
 
+pub use self::settings::Options;
 use crate::error::OptionsError;
 use crate::host::{Groups, Host};
 use crate::initial_cluster::{self, InitialCluster};
@@ -26,197 +29,6 @@ const DEFAULT_TOKEN: &str = "etcd-cluster";
 /// The lag behind a quorum's acknowledgements, in microseconds, from which it is worth a message to
 /// tell a follower of a commit sooner.
 const DISTANT_FOLLOWER_US: u64 = 2_000;
-
-/// The settings of a member. Start from [`Options::new`], and then assign fields directly or call
-/// the builder method with the same name as the field.
-///
-/// ```
-/// # use std::time::Duration;
-/// let cluster = "a=http://10.0.0.1:7000,b=http://10.0.0.2:7000";
-/// let options = tenure_runtime::Options::new("a", "a.data", cluster)
-///     .election_timeout(Duration::from_secs(2))
-///     .snapshot_entries(50_000);
-/// assert_eq!(options.check(), Ok(()));
-/// ```
-#[derive(Clone, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
-#[non_exhaustive]
-pub struct Options {
-    /// The member's name, which identifies its entry in `initial_cluster`.
-    pub name: String,
-    /// The directory for the member's log and snapshots. It is created if it does not exist.
-    pub data_dir: PathBuf,
-    /// A separate directory for the WAL, for example on a dedicated disk. The same directory must
-    /// be given at every start.
-    pub log_dir: Option<PathBuf>,
-    /// The members of the cluster as `name=URL,name=URL`, with the schemes `http`, `https`, `unix`
-    /// or `unixs`. (The protocol is not HTTP; `https` and `unixs` only select TLS.) `None` means a
-    /// cluster of this member alone. After the first start, the membership comes from the log.
-    pub initial_cluster: Option<String>,
-    /// A token that is hashed into the member and cluster ids, to distinguish clusters that have
-    /// the same addresses.
-    pub initial_cluster_token: Option<String>,
-    /// The URLs at which other members reach this member; by default its URLs in `initial_cluster`.
-    pub initial_advertise_peer_urls: Option<Vec<Url>>,
-    /// The URLs at which this member listens for peers; by default its advertised URLs.
-    pub listen_peer_urls: Option<Vec<Url>>,
-    /// The addresses at which the application serves clients. They are published in the member
-    /// list.
-    pub client_urls: Vec<String>,
-    /// Whether this member joins the existing cluster of the members in `initial_cluster`, instead
-    /// of bootstrapping a new cluster with them. The member must have been
-    /// [added](crate::Member::add_member) first.
-    pub join_existing: bool,
-    /// Whether this member becomes the only member of its cluster, keeping its whole log. This is
-    /// for disaster recovery after the permanent loss of a quorum. The option takes effect once,
-    /// and again only after a start without it.
-    pub force_new_cluster: bool,
-    /// Whether this member dials the other members at their URLs in `initial_cluster`, instead of
-    /// those in the member list. This is for a cluster whose members have moved together, and
-    /// cannot elect a leader. Stop the processes at the old addresses first. Once the cluster
-    /// serves, [update the member list](crate::Member::update_member), and unset the option.
-    pub members_have_moved: bool,
-    /// Certificates for `https` and `unixs`, which need the Cargo feature `tls`. With a trusted CA,
-    /// members authenticate each other (mTLS). Without TLS, anybody who can reach the peer port can
-    /// read and change the state.
-    pub tls: TlsSettings,
-    /// TLS versions and cipher suites.
-    pub tls_protocol: TlsProtocol,
-    /// Whether `SO_REUSEPORT` is set on the peer listeners.
-    pub reuse_port: bool,
-    /// Whether two members that cannot reach each other communicate through a third; true by
-    /// default. All three need this option.
-    pub peer_relay: bool,
-    /// The interval between a leader's heartbeats; 100 ms by default.
-    pub heartbeat_interval: Duration,
-    /// The maximum time that a follower waits for its leader before it starts an election; 1 s by
-    /// default, and at least five heartbeat intervals. Requests time out after two election
-    /// timeouts plus `request_timeout`.
-    pub election_timeout: Duration,
-    /// The time that proposals and reads may take in addition to two election timeouts, before they
-    /// time out; 5 s by default.
-    pub request_timeout: Duration,
-    /// Whether a follower starts an election before its election timeout when the leader's regular
-    /// heartbeats stop.
-    pub suspect_silent_leader: bool,
-    /// Whether a member that has just started campaigns after only one or two heartbeat intervals
-    /// without a leader, instead of a full election timeout.
-    pub campaign_at_start: bool,
-    /// Whether leadership moves automatically away from a member with a slow network, disk or CPU,
-    /// and to one with a higher [priority](crate::Member::set_election_priority); true by default.
-    /// If false, this member is neither the source nor the target of such transfers.
-    pub leader_placement: bool,
-    /// The conditions under which this member, as the leader, lets its followers serve writes and
-    /// reads in one round trip instead of two; [`EarlyCommit::Auto`] by default.
-    pub early_commit: EarlyCommit,
-    /// The maximum size of an encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
-    pub max_command_bytes: usize,
-    /// The maximum number of learners that wait for a manual promotion; 1 by default.
-    pub max_learners: usize,
-    /// The maximum number of [read replicas](crate::Member::add_read_replica); 8 by default.
-    pub max_read_replicas: usize,
-    /// The storage quota, in bytes; none by default. Commands that need space are rejected while
-    /// `StateMachine::size_bytes` exceeds the quota.
-    pub quota_bytes: Option<u64>,
-    /// The number of entries between two snapshots; 10,000 by default. Each member deviates from it
-    /// by up to an eighth, so that the members do not take their snapshots at the same time.
-    pub snapshot_entries: u64,
-    /// The number of entries that are retained before a snapshot, for lagging followers; 5,000 by
-    /// default.
-    pub catch_up_entries: u64,
-    /// The maximum size of the log, in bytes, that is retained until a continuous backup (the crate
-    /// `tenure-backup`) has uploaded it; 0 by default. Beyond this limit, or on a full disk, the
-    /// log is compacted anyway, and the backup has a gap.
-    pub max_backup_lag_bytes: u64,
-    /// A snapshot is taken early when it would free this many bytes of
-    /// memory by moving data to files; 32 MiB by default.
-    pub max_unsaved_bytes: u64,
-    /// The size to which the log's segment files grow, in bytes; 24 MiB by default. Disk space for
-    /// two segments is reserved from the start.
-    pub log_segment_bytes: u64,
-    /// The disk space that is reserved for the next snapshot, in bytes, in addition to the amount
-    /// that `Space` requests; 16 MiB by default.
-    pub disk_reserve_bytes: u64,
-    /// The time between two scrubs; 6 hours by default, and zero disables scrubbing. A scrub
-    /// verifies the files of the newest snapshot at up to 20 MiB/s. The first scrub begins ten
-    /// seconds after the start.
-    pub scrub_interval: Duration,
-    /// An upper limit on the [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL)
-    /// that this member announces; no limit by default. While any member is limited to the previous
-    /// release's level, the cluster's level does not rise, and every member can be rolled back.
-    pub max_feature_level: u8,
-    /// Whether the member announces one more peer protocol version and feature level than it has,
-    /// so that tests can upgrade to a release that does not exist yet.
-    #[doc(hidden)]
-    pub imitates_next_release: bool,
-    /// The maximum number of events, of all types, by which a
-    /// [subscriber](crate::Member::subscribe) may fall behind; 4,096 by default. The value is
-    /// rounded up to a power of two.
-    pub max_queued_events: usize,
-    /// The maximum number of inbound connections, per listener, from servers that are not known to
-    /// be members; 32 by default.
-    pub max_unknown_peers: usize,
-    /// The maximum number of concurrent handshakes per peer listener; 64 by default.
-    pub max_handshakes: usize,
-    /// The names by which errors and log lines refer to these options; [`OptionNames::DEFAULT`] by
-    /// default. The names of the TLS settings are in `tls_protocol`.
-    pub option_names: &'static OptionNames,
-    /// The environment in which the member runs: the operating system by default, or a
-    /// [simulation](crate::simulation).
-    pub host: Host,
-}
-
-macro_rules! setters {
-    ($($field:ident: $type:ty,)*) => {$(
-        #[doc = concat!("Sets [`", stringify!($field), "`](field@Self::", stringify!($field), ").")]
-        #[must_use]
-        pub fn $field(self, $field: $type) -> Options {
-            Options { $field, ..self }
-        }
-    )*};
-}
-
-impl Options {
-    setters! {
-        log_dir: Option<PathBuf>,
-        initial_cluster: Option<String>,
-        initial_cluster_token: Option<String>,
-        initial_advertise_peer_urls: Option<Vec<Url>>,
-        listen_peer_urls: Option<Vec<Url>>,
-        client_urls: Vec<String>,
-        join_existing: bool,
-        force_new_cluster: bool,
-        members_have_moved: bool,
-        tls: TlsSettings,
-        tls_protocol: TlsProtocol,
-        reuse_port: bool,
-        peer_relay: bool,
-        heartbeat_interval: Duration,
-        election_timeout: Duration,
-        request_timeout: Duration,
-        suspect_silent_leader: bool,
-        campaign_at_start: bool,
-        leader_placement: bool,
-        early_commit: EarlyCommit,
-        max_command_bytes: usize,
-        max_learners: usize,
-        max_read_replicas: usize,
-        quota_bytes: Option<u64>,
-        snapshot_entries: u64,
-        catch_up_entries: u64,
-        max_backup_lag_bytes: u64,
-        max_unsaved_bytes: u64,
-        log_segment_bytes: u64,
-        disk_reserve_bytes: u64,
-        scrub_interval: Duration,
-        max_feature_level: u8,
-        max_queued_events: usize,
-        max_unknown_peers: usize,
-        max_handshakes: usize,
-        option_names: &'static OptionNames,
-        host: Host,
-    }
-}
 
 impl Options {
     /// Returns the default settings for the member `name` of `initial_cluster`, which is a list
@@ -270,10 +82,10 @@ impl Options {
     /// other groups of the same [`Groups`]. Every member of the group must use the same name, of at
     /// most 255 bytes, at every start. Each group needs its own data directory.
     ///
-    /// This method replaces [`host`](field@Self::host), and uses the name as the [cluster
-    /// token](field@Self::initial_cluster_token). It also lowers
-    /// [`log_segment_bytes`](field@Self::log_segment_bytes) and
-    /// [`disk_reserve_bytes`](field@Self::disk_reserve_bytes), so that an empty group takes about 4
+    /// This method replaces [`host`](Self::host()), and uses the name as the [cluster
+    /// token](Self::initial_cluster_token()). It also lowers
+    /// [`log_segment_bytes`](Self::log_segment_bytes()) and
+    /// [`disk_reserve_bytes`](Self::disk_reserve_bytes()), so that an empty group takes about 4
     /// MiB of disk space. For a busy group, raise both afterwards.
     #[must_use]
     pub fn in_group(self, groups: &Groups, name: &str) -> Options {

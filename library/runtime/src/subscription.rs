@@ -43,7 +43,7 @@ impl<M: StateMachine> Member<M> {
     /// `E` that `apply` passes to [`Context::notify`](crate::Context::notify).
     ///
     /// A slow subscriber never delays the member. A subscriber that falls more than
-    /// [`max_queued_events`](field@crate::Options::max_queued_events) behind gets an
+    /// [`max_queued_events`](crate::Options::max_queued_events()) behind gets an
     /// [`Update::Reset`]. A member that is partitioned from the cluster produces no events until it
     /// reconnects.
     ///

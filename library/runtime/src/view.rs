@@ -1,6 +1,6 @@
 //! The leader and the members, as one member sees them.
 
-use tenure_raft::{Configuration, NodeId};
+use tenure_raft::{Configuration, NodeId, Term};
 use tenure_replica::MemberInfo;
 use tokio::sync::watch;
 
@@ -13,7 +13,7 @@ pub struct Leadership {
     /// The leader, if one is known.
     pub leader_id: Option<NodeId>,
     /// This member's current term.
-    pub raft_term: u64,
+    pub term: Term,
     /// Whether this member is the leader.
     pub is_leader: bool,
     /// Whether this member has no vote: it is a learner, or is not in the active configuration.
@@ -46,7 +46,7 @@ pub struct ClusterMember {
     /// The URLs at which the other members reach this member.
     pub peer_urls: Vec<String>,
     /// The addresses that the member has published for clients: see
-    /// [`Options::client_urls`](field@crate::Options::client_urls).
+    /// [`Options::client_urls`](crate::Options::client_urls()).
     pub client_urls: Vec<String>,
     /// The member's [election priority](crate::Member::set_election_priority).
     pub election_priority: u32,

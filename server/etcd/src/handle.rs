@@ -116,7 +116,7 @@ impl Handle {
 
     /// Returns a builder for responses whose headers have the current term.
     pub(crate) fn responder_now(&self) -> Responder {
-        let raft_term = self.service.leadership().borrow().raft_term;
+        let raft_term = self.service.leadership().borrow().term.0;
         self.responder(raft_term)
     }
 

@@ -341,7 +341,7 @@ async fn stop(
         on_phase(Phase::Stopping);
     }
     if is_graceful {
-        member.resign().await;
+        member.begin_shutdown().await;
     }
     running.stop_clients();
     if is_graceful {

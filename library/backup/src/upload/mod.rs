@@ -30,7 +30,7 @@ use crate::point::{SettingError, Timestamp};
 
 impl ContinuousBackup {
     /// Runs the backup's tasks until `member` stops. Call this on every member, and configure each
-    /// member with [`max_backup_lag_bytes`](field@tenure_runtime::Options::max_backup_lag_bytes).
+    /// member with [`max_backup_lag_bytes`](tenure_runtime::Options::max_backup_lag_bytes()).
     ///
     /// Failures, and even panics in the bucket's implementation, never stop the member. They are
     /// logged, counted in the member's [metrics](tenure_runtime::metrics::BackupMetrics), and

@@ -60,7 +60,7 @@ async fn master(name: &str, cluster: &str, address: &str) -> Result<()> {
             accepted = listener.accept() => drop(tokio::spawn(serve(member.clone(), accepted?.0))),
             change = changes.next() => match change {
                 Some(Change::Leadership(now)) if now.is_leader => {
-                    println!("leader of term {}", now.raft_term);
+                    println!("leader of term {}", now.term);
                 }
                 Some(_) => {}
                 None => return Ok(member.stopped().await?),

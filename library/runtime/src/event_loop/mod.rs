@@ -25,7 +25,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tenure_net::LogThrottle;
-use tenure_raft::{Event, Index, Time};
+use tenure_raft::{Event, Index, Term, Time};
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::invariants::{self, Summary};
 use tenure_replica::takeover::{self, Settlement};
@@ -73,7 +73,7 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) member_list: watch::Sender<MemberList>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) members: watch::Sender<Vec<ClusterMember>>,
-    pub(crate) led_term: watch::Sender<Option<u64>>,
+    pub(crate) led_term: watch::Sender<Option<Term>>,
     pub(crate) applied: watch::Sender<Index>,
     pub(crate) notices: broadcast::Sender<Notice>,
     pub(crate) metrics: Metrics,
@@ -408,7 +408,7 @@ impl<M: StateMachine> EventLoop<M> {
         metrics.applied_index.set(node.log().last_applied().0 as i64);
         metrics.backup.update(self.replica.archived());
         assert!(
-            self.context.leadership.borrow().raft_term <= node.current_term().0,
+            self.context.leadership.borrow().term <= node.current_term(),
             "the published term never decreases"
         );
         let is_learner = !node.configuration().is_voter(node.id());
@@ -416,7 +416,7 @@ impl<M: StateMachine> EventLoop<M> {
             &self.context.leadership,
             Leadership {
                 leader_id,
-                raft_term: node.current_term().0,
+                term: node.current_term(),
                 is_leader,
                 is_learner,
                 awaits_successor: self.replica.awaits_successor(),
@@ -429,7 +429,7 @@ impl<M: StateMachine> EventLoop<M> {
         publish(&self.context.applied, applied);
         publish(
             &self.context.led_term,
-            (is_leader && node.log().term_at(applied) == Some(term)).then_some(term.0),
+            (is_leader && node.log().term_at(applied) == Some(term)).then_some(term),
         );
         let level = self.replica.feature_level();
         if metrics.feature_level.set(level.into()) != i64::from(level) && M::FEATURE_LEVEL > 1 {

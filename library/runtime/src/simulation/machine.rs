@@ -43,7 +43,7 @@ impl SimulatedWorld {
 
     /// Partitions two machines from each other, so that no packets pass between them. Their
     /// connections break if the partition lasts for 3 s. Members still communicate through a third
-    /// that reaches both, unless [`peer_relay`](field@crate::Options::peer_relay) is off.
+    /// that reaches both, unless [`peer_relay`](crate::Options::peer_relay()) is off.
     pub fn cut(&self, first: &Machine, second: &Machine) {
         self.0.change(|state| state.cuts.insert(sorted([first.address, second.address])));
     }

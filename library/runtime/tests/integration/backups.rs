@@ -75,7 +75,7 @@ async fn index_term_and_time_continue_above_all_that_the_old_cluster_has_used() 
         sleep(Duration::from_secs(100)).await;
         let [_, _, saved_time] = propose(&members[0], "saved".into()).await;
         let backup = backup_of(&members[1]).await;
-        members[0].resign().await;
+        members[0].begin_shutdown().await;
         let [lost_index, lost_term, _] = propose(&members[0], "lost".into()).await;
         members = restore_all([&backup; 3].map(Vec::as_slice)).await;
         let [index, term, time] = propose(&members[2], "new".into()).await;

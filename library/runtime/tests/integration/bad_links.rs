@@ -55,14 +55,14 @@ fn limit_uplinks(cluster: &Cluster, from: u8, limits: LinkLimits) {
 
 /// Proposes `count` commands, one every `interval_ms`, and returns by how much the term has risen.
 async fn terms_during(member: &Member<Sink>, count: u32, bytes: usize, interval_ms: u64) -> u64 {
-    let term = || member.leadership().borrow().raft_term;
+    let term = || member.leadership().borrow().term;
     let before = term();
     for _ in 0..count {
         let member = member.clone();
         tokio::spawn(async move { member.propose("x".repeat(bytes)).await });
         sleep(Duration::from_millis(interval_ms)).await;
     }
-    term() - before
+    term().0 - before.0
 }
 
 #[tokio::test(start_paused = true)]

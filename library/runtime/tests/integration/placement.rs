@@ -21,12 +21,12 @@ async fn a_member_that_shuts_down_does_not_get_leadership_for_its_priority() {
     let members = start_all(&cluster, 3).await;
     members[0].set_election_priority(members[0].id(), 10).await.unwrap();
     assert_eq!(settled_leader(&members).await, 0);
-    members[0].resign().await;
+    members[0].begin_shutdown().await;
     let successor = settled_leader(&members).await;
     assert_ne!(successor, 0);
 
     let follower = &members[3 - successor];
-    follower.resign().await;
+    follower.begin_shutdown().await;
     follower.set_election_priority(follower.id(), 20).await.unwrap();
     assert_eq!(settled_leader(&members).await, successor);
 }

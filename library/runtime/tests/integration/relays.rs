@@ -90,13 +90,13 @@ async fn a_leader_is_elected_through_the_only_connected_member_although_its_log_
         assert!(began.elapsed() < 3 * SECOND, "{fault:?}: {:?}", began.elapsed());
 
         // No election follows when the direct connections time out, or when the tunnels close.
-        let term = members[0].leadership().borrow().raft_term;
+        let term = members[0].leadership().borrow().term;
         sleep(5 * SECOND).await;
         for (first, second) in [(3, 2), (4, 2), (4, 3)] {
             repair(&cluster, first, second);
         }
         sleep(6 * SECOND).await;
-        assert_eq!(members[0].leadership().borrow().raft_term, term, "{fault:?}");
+        assert_eq!(members[0].leadership().borrow().term, term, "{fault:?}");
     }
 }
 
@@ -202,11 +202,11 @@ async fn a_relay_passes_on_that_the_leader_has_crashed() {
     sleep(Duration::from_millis(8270)).await;
     cluster.machine(1).crash(Crash::Process);
     let mut leadership = members[0].leadership();
-    let term = leadership.borrow().raft_term;
+    let term = leadership.borrow().term;
     sleep(SECOND / 100).await;
     assert!(!members[0].metrics().peers.has_connection(members[1].id()));
     // The failure detector would need three heartbeat intervals.
-    timeout(SECOND / 6, leadership.wait_for(|it| it.raft_term > term)).await.unwrap().unwrap();
+    timeout(SECOND / 6, leadership.wait_for(|it| it.term > term)).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

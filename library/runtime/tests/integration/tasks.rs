@@ -108,7 +108,7 @@ async fn a_proposal_of_a_deposed_leader_is_not_passed_to_its_successor() {
     );
     assert!(plain.is_ok());
     let numbers = read(&members[0], |numbers| numbers.0.clone()).await;
-    assert!(matches!(numbers[..], [(2, term)] if term > deposed.term()));
+    assert!(matches!(numbers[..], [(2, term)] if term > deposed.term().0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -232,7 +232,7 @@ mod tests {
 
     fn leadership(leader: u64) -> Leadership {
         let mut leadership = Leadership::default();
-        (leadership.leader_id, leadership.raft_term) = (NodeId::new(leader), 1);
+        (leadership.leader_id, leadership.term.0) = (NodeId::new(leader), 1);
         leadership
     }
 

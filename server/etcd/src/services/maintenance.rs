@@ -43,7 +43,7 @@ impl MaintenanceService {
         let mut changes = self.handle.service.leadership().clone();
         let leadership =
             *changes.wait_for(|it| !it.awaits_successor).await.map_err(|_| ApiError::Stopped)?;
-        let raft_term = leadership.raft_term;
+        let raft_term = leadership.term.0;
         // etcd never reports a size of zero, and etcdctl divides by the size.
         let size_bytes = status.replica.state_bytes.max(1) as i64;
         let mut errors =

@@ -245,10 +245,10 @@ impl Server {
         loop {
             let began = Instant::now();
             let elected =
-                leadership.wait_for(|now| now.leader_id.is_some()).await.map(|now| now.raft_term);
+                leadership.wait_for(|now| now.leader_id.is_some()).await.map(|now| now.term);
             let Ok(term) = elected else { return };
             self.lock().statistics.on_elected(began);
-            let ended = leadership.wait_for(|now| now.leader_id.is_none() || now.raft_term != term);
+            let ended = leadership.wait_for(|now| now.leader_id.is_none() || now.term != term);
             if ended.await.is_err() {
                 return;
             }

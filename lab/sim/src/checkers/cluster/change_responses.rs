@@ -135,6 +135,7 @@ impl Asked {
             Ok(_) => self.has_response,
             Err(ChangeFailure::Refused(_)) => self.has_response || !self.is_sent,
             Err(ChangeFailure::Failed(_)) => true,
+            Err(ChangeFailure::InvalidUrl(_)) => false,
         };
         require(REPLY, is_explained, || {
             format!(
@@ -147,7 +148,7 @@ impl Asked {
         })?;
         let is_certain = match outcome {
             Err(ChangeFailure::Failed(failure)) => failure.is_certainly_not_executed(),
-            Ok(_) | Err(ChangeFailure::Refused(_)) => false,
+            Ok(_) | Err(ChangeFailure::Refused(_) | ChangeFailure::InvalidUrl(_)) => false,
         };
         require(NOT_DONE, !(is_certain && self.is_sent), || {
             let change = &self.change;
@@ -196,7 +197,7 @@ fn check_true(
         Err(ChangeFailure::Refused(why)) => {
             check_refusal(past, *committed, &moment.plan.cluster.replica, change, *force, why)
         }
-        Err(ChangeFailure::Failed(_)) => Ok(()),
+        Err(ChangeFailure::Failed(_) | ChangeFailure::InvalidUrl(_)) => Ok(()),
     }
 }
 
