@@ -37,7 +37,7 @@ pub use import::import;
 pub use leader::Leader;
 pub use member::Member;
 pub use options::Options;
-pub use session::SessionError;
+pub use session::{SessionError, SessionId};
 pub use subscription::{Subscription, Update};
 pub use tenure_net::socket::Connection;
 pub use tenure_net::tls::{TlsOptionNames, TlsProtocol, TlsSettings};
@@ -48,8 +48,8 @@ pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
     ChangeFailure, ChangeRefusal, Codec, Context, EarlyCommit, Failure, FeatureLevel, Lag,
-    OptionNames, Receipt, ReplicaStatus, SessionId, Sessions, SnapshotReader, SnapshotWriter,
-    StateMachine, View, opaque_paths,
+    OptionNames, Receipt, ReplicaStatus, Sessions, SnapshotReader, SnapshotWriter, StateMachine,
+    View, opaque_paths,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};

@@ -1,14 +1,57 @@
 //! Exactly-once proposals (thesis §6.3).
 
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
 use std::time::Duration;
 
-use tenure_replica::{Conditions, Failure, SessionId, StateMachine};
+use tenure_replica::{Conditions, Failure, StateMachine};
 
 use crate::error::ProposeError;
 use crate::member::Member;
 
 /// The pause before a request is retried.
 const BACKOFF: Duration = Duration::from_millis(20);
+
+/// The id of a client session, which is valid on every member of its Raft group.
+///
+/// As text and with serde, an id is 40 hexadecimal digits, because JavaScript would round a number.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct SessionId {
+    /// The checksum of the group's name, which a restore keeps, unlike the cluster's id.
+    group: u32,
+    id: tenure_replica::SessionId,
+}
+
+impl fmt::Display for SessionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}{:032x}", self.group, self.id.0)
+    }
+}
+
+impl FromStr for SessionId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<SessionId, ParseIntError> {
+        let (group, id) = text.split_at_checked(8).unwrap_or_default();
+        let group = u32::from_str_radix(group, 16)?;
+        Ok(SessionId { group, id: tenure_replica::SessionId(u128::from_str_radix(id, 16)?) })
+    }
+}
+
+#[cfg(feature = "serde")]
+impl serde::Serialize for SessionId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for SessionId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<SessionId, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
 
 /// An error from [`Member::propose_once`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -18,8 +61,11 @@ pub enum SessionError {
     /// attempt of this command may have been applied.
     #[error("the session has expired, or has already executed a later command")]
     Expired,
-    /// The command was applied exactly once, but its output is unavailable: another release stored
-    /// the output, and this release cannot decode it.
+    /// The session was opened in another [Raft group](crate::Groups). Nothing was proposed.
+    #[error("the session belongs to another Raft group")]
+    OtherGroup,
+    /// The command was applied exactly once, but its output is unavailable: it could not be
+    /// encoded, or this release cannot decode what another one has stored.
     #[error("the command was applied, but its stored output cannot be decoded")]
     OutputLost,
     /// This attempt was not applied because of its content: see [`ProposeError::Rejected`].
@@ -47,7 +93,12 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
     pub async fn open_session(&self) -> Result<SessionId, Failure> {
         let applied =
             retry(|| self.read_replica(|replica| replica.node().log().last_applied())).await?;
-        Ok(SessionId::new(applied, self.host().random()))
+        let id = tenure_replica::SessionId::new(applied, self.host().random());
+        Ok(SessionId { group: self.group_checksum(), id })
+    }
+
+    fn group_checksum(&self) -> u32 {
+        crc32c::crc32c(self.host().group().unwrap_or_default().as_bytes())
     }
 
     /// Applies a command exactly once, no matter how often or on which members this method is
@@ -83,7 +134,10 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
         const {
             assert!(M::SESSIONS.is_enabled(), "StateMachine::SESSIONS must be `Sessions::ENABLED`");
         }
-        let conditions = Conditions { session: Some((session, sequence)), term: None };
+        if session.group != self.group_checksum() {
+            return Err(SessionError::OtherGroup);
+        }
+        let conditions = Conditions { session: Some((session.id, sequence)), term: None };
         loop {
             let failure = match self.propose_if(command.clone(), conditions).await {
                 Ok(output) => return Ok(output),

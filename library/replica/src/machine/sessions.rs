@@ -10,10 +10,7 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io::{self, Read, Write};
-use std::num::ParseIntError;
-use std::str::FromStr;
 
 use bytes::Bytes;
 use tenure_raft::Index;
@@ -52,8 +49,6 @@ impl<O: Codec> Sessions<O> {
 
 /// The id of a client session, valid on every member. The high 64 bits are the log index at which
 /// the session was opened, and the low 64 bits are random.
-///
-/// As text and with serde, an id is 32 hexadecimal digits, because JavaScript would round a number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SessionId(pub u128);
 
@@ -66,34 +61,6 @@ impl SessionId {
 
     fn opened_at(self) -> u64 {
         (self.0 >> 64) as u64
-    }
-}
-
-impl fmt::Display for SessionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
-impl FromStr for SessionId {
-    type Err = ParseIntError;
-
-    fn from_str(text: &str) -> Result<SessionId, ParseIntError> {
-        u128::from_str_radix(text, 16).map(SessionId)
-    }
-}
-
-#[cfg(feature = "serde")]
-impl serde::Serialize for SessionId {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-#[cfg(feature = "serde")]
-impl<'de> serde::Deserialize<'de> for SessionId {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<SessionId, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
 }
 

@@ -164,9 +164,9 @@ async fn a_command_that_does_not_decode_is_rejected_with_its_path() {
 
 #[test]
 fn a_session_id_is_a_string_in_json() {
-    let id = SessionId(0xa << 64 | 0xb);
+    let id: SessionId = "00000009000000000000000a000000000000000b".parse().unwrap();
     let json = serde_json::to_string(&id).unwrap();
-    assert_eq!(json, r#""000000000000000a000000000000000b""#);
+    assert_eq!(json, r#""00000009000000000000000a000000000000000b""#);
     assert_eq!(serde_json::from_str::<SessionId>(&json).unwrap(), id);
     assert!("no id".parse::<SessionId>().is_err());
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tenure_net::socket::{Socket, SocketListener};
 use tenure_runtime::simulation::{Crash, Filter, LinkFault};
 use tenure_runtime::testing::Cluster;
-use tenure_runtime::{Groups, Host, Member, Options, Transport, Url};
+use tenure_runtime::{Groups, Host, Member, Options, SessionError, Transport, Url};
 use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 
@@ -163,4 +163,12 @@ async fn every_log_line_names_its_group() {
         assert!(log.contains(text), "{text}: {log}");
     }
     assert_eq!(log.lines().find(|line| !line.contains("shard-0")), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_is_valid_only_in_its_own_group() {
+    let [first, second, _] = &Process::start_all(&Cluster::new(1, 3), 2).await;
+    let session = first.members[0].open_session().await.unwrap();
+    assert_eq!(second.members[1].propose_once(session, 1, 5).await, Err(SessionError::OtherGroup));
+    assert_eq!(second.members[0].propose_once(session, 1, 5).await, Ok(5));
 }
