@@ -70,3 +70,7 @@ pub mod causes {
 #[cfg(any(doc, doctest))]
 #[doc = include_str!("../PRODUCTION.md")]
 pub mod production {}
+
+#[cfg(any(doc, doctest))]
+#[doc = include_str!("../DATABASES.md")]
+pub mod databases {}
