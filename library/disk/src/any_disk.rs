@@ -70,6 +70,10 @@ impl Disk for AnyDisk {
         forward!(self, disk => disk.sync_directory())
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        forward!(self, disk => disk.free_bytes())
+    }
+
     fn path_of(&self, name: &str) -> PathBuf {
         forward!(self, disk => disk.path_of(name))
     }

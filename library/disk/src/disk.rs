@@ -43,6 +43,8 @@ pub trait Disk {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes all creations, renames and removals so far survive a power failure.
     fn sync_directory(&self) -> io::Result<()>;
+    /// Returns the free space of the volume in bytes, or `None` if it is unknown or unlimited.
+    fn free_bytes(&self) -> Option<u64>;
     /// Returns the path of the file `name`, for error messages. An empty name stands for the
     /// directory itself.
     fn path_of(&self, name: &str) -> PathBuf {

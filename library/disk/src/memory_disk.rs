@@ -496,6 +496,10 @@ impl Disk for MemoryDisk {
         state.change_names(Operation::Remove, NameChange::Remove { name: name.to_owned() })
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        Some(self.capacity_bytes()?.saturating_sub(self.used_bytes()))
+    }
+
     fn sync_directory(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         state.enter(Operation::SyncDirectory)?.into_result()?;

@@ -17,7 +17,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, fstatvfs};
+use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, fstatvfs, statvfs};
 #[cfg(target_os = "linux")]
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use rustix::io::{Errno, retry_on_intr};
@@ -188,6 +188,11 @@ impl Disk for RealDisk {
             Some(directory) => directory.sync_all(),
             None => File::open(&self.path)?.sync_all(),
         }
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        let volume = statvfs(&self.path).ok().filter(|volume| volume.f_blocks > 0)?;
+        Some(volume.f_bavail.saturating_mul(volume.f_frsize))
     }
 
     fn path_of(&self, name: &str) -> PathBuf {

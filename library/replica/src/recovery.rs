@@ -368,7 +368,7 @@ fn recover_database<M: StateMachine, D: Disk>(
     drop(state.machine.view().map_err(failed("view"))?);
     // The previous process may have ended between `load` and `sync`.
     state.database.sync(&mut state.machine)?;
-    Ok(checkpoints.remove_copies(&[])?)
+    Ok(checkpoints.remove_loaded_copy()?)
 }
 
 /// Checks that this release can execute an entry, as far as the entry's header and any schema in it

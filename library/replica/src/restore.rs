@@ -216,6 +216,16 @@ impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
         Ok(FirstCheckpoint { checkpoints, state, snapshot })
     }
 
+    /// Declares that the imported state has had the upgrades up to `level`, or up to the machine's
+    /// own level if that is lower.
+    pub fn at_feature_level(mut self, level: u8) -> Self {
+        self.state.cluster.level = level.min(M::FEATURE_LEVEL);
+        if level >= M::FEATURE_LEVEL {
+            self.state.cluster.schema = Release::new::<M>(FeatureLevel(M::FEATURE_LEVEL)).schema;
+        }
+        self
+    }
+
     /// Writes the checkpoint durably, with the configuration of the new cluster.
     ///
     /// # Errors

@@ -14,6 +14,10 @@ use crate::options::Options;
 /// [A database](StateMachine::HAS_DATABASE) is not copied: it gets a receipt, and becomes the
 /// member's own. Nothing else may write to it from then on.
 ///
+/// The state must have the machine's [feature level](StateMachine::FEATURE_LEVEL). If it still
+/// needs upgrades, import it with [`max_feature_level`](Options::max_feature_level()) set to its
+/// level.
+///
 /// ```
 /// # use tenure_runtime::{Member, Options, StateMachine};
 /// # async fn run<M: StateMachine>(open: fn() -> M) -> Result<(), Box<dyn std::error::Error>> {
@@ -38,6 +42,9 @@ pub async fn import<M: StateMachine>(options: &Options, machine: M) -> Result<()
     }
     let own = options.clone();
     let id = options.host.random();
-    let load = async move |disk| Ok(FirstCheckpoint::import(disk, machine, Term(0), id)?);
+    let level = options.max_feature_level;
+    let load = async move |disk| {
+        Ok(FirstCheckpoint::import(disk, machine, Term(0), id)?.at_feature_level(level))
+    };
     options.host.off_thread(async move { restore_member(&own, id, load).await }).await
 }

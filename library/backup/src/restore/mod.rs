@@ -155,7 +155,8 @@ impl ContinuousBackup {
     /// # Errors
     ///
     /// Fails if the target is a cursor, and for the reasons in [`ContinuousBackupError`]. After an
-    /// error the member cannot be started, but the restore can be repeated.
+    /// error the member cannot be started, but the restore can be repeated, with an empty database
+    /// if the machine has one.
     pub async fn restore<M: StateMachine>(
         &self,
         options: &Options,

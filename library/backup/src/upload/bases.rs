@@ -253,8 +253,12 @@ impl<M: StateMachine> Writer<'_, M> {
     ) -> Result<(BaseName, u64), BackupError> {
         let refused = || io::Error::other("the bucket has not stored an object");
         let mut checkpoint = self.context.member.read_checkpoint().await?;
-        let CheckpointChunk { snapshot, position, mut chunk } =
-            within(CHECKPOINT_TIMEOUT, checkpoint.next()).await?;
+        // The copy of a database takes as long as its size demands, and reports a full disk.
+        let CheckpointChunk { snapshot, position, mut chunk } = if M::HAS_DATABASE {
+            checkpoint.next().await?
+        } else {
+            within(CHECKPOINT_TIMEOUT, checkpoint.next()).await?
+        };
         let position = position.ok_or(BackupError::Unreadable)?;
         assert_eq!(position.index, snapshot.last_included.index, "the position is the snapshot's");
         let time = self.context.mark().await.clock.time;

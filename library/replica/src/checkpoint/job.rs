@@ -80,11 +80,8 @@ pub enum CopyJob<M> {
     OpenView(Box<State<M>>),
     /// Write the open view to a file, and add that file to the newest checkpoint.
     Write,
-    /// Remove copies.
-    Remove {
-        /// The checkpoints that keep their copies.
-        kept: Vec<EntryId>,
-    },
+    /// Remove the copy of the checkpoint with this last entry.
+    Remove(EntryId),
 }
 
 /// The result of a [`CopyJob`].
@@ -104,7 +101,7 @@ pub enum CopyDone {
         /// The error message.
         why: String,
     },
-    /// The copies are removed.
+    /// The copy is removed.
     Removed,
 }
 

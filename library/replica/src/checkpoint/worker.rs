@@ -225,7 +225,7 @@ impl<D: Disk> CheckpointWorker<D> {
             | CheckpointJob::Copy(CopyJob::OpenView(state))
             | CheckpointJob::ServeRepair { state, .. } => Some(state),
             CheckpointJob::Scrub
-            | CheckpointJob::Copy(CopyJob::Write | CopyJob::Remove { .. })
+            | CheckpointJob::Copy(CopyJob::Write | CopyJob::Remove(_))
             | CheckpointJob::Load { .. }
             | CheckpointJob::Store { .. }
             | CheckpointJob::Reserve { .. } => None,
@@ -255,6 +255,12 @@ impl<D: Disk> CheckpointWorker<D> {
                     }
                     done => done,
                 }
+            }
+            &mut CheckpointJob::Load { to, last_included, .. }
+                if M::HAS_DATABASE && !self.has_copy(last_included) =>
+            {
+                let unreadable = Some("its copy of the database was removed".to_owned());
+                Ok(CheckpointDone::Unavailable { to, last_included, unreadable })
             }
             &mut CheckpointJob::Load { to, last_included, above, offset, max_bytes } => {
                 Ok(self.load(to, last_included, above, offset, max_bytes))

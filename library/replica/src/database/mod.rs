@@ -193,7 +193,7 @@ impl Database {
 
     // ---- Snapshots from the leader --------------------------------------------------------------
 
-    /// Durably marks the database as one that the snapshot with this stamp may overwrite. After a
+    /// Marks the database as one that the snapshot with this stamp may overwrite. After a
     /// crash, nothing else would distinguish it from another cluster's database.
     pub(crate) fn allow_replacement(
         &mut self,
@@ -202,7 +202,7 @@ impl Database {
     ) -> Result<(), DatabaseError> {
         self.begin(machine)?;
         self.replacement = Some(stamp);
-        self.sync(machine)
+        self.commit(machine)
     }
 
     /// Whether the copy in the newest checkpoint must still be loaded.

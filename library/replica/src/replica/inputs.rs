@@ -374,8 +374,8 @@ impl<M: StateMachine> Replica<M> {
             }
             CheckpointDone::Unavailable { to, last_included, unreadable } => {
                 self.storage.on_chunk_read(&mut self.shared, to);
-                self.storage.on_copy_lost(last_included);
                 if unreadable.is_some() {
+                    self.storage.on_copy_lost(&mut self.shared, last_included);
                     self.storage.request_upkeep();
                 }
                 self.shared.node.on_snapshot_unavailable(self.shared.now, to, last_included);

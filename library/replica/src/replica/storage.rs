@@ -300,7 +300,12 @@ impl<M: StateMachine> Storage<M> {
     }
 
     pub(super) fn hold_checkpoint(&mut self, node: &Node, index: Index) -> Option<EntryId> {
-        self.checkpoints.hold(node, index).filter(|&held| self.make_sendable(node, held))
+        let held = self.checkpoints.hold(node, index)?;
+        if !self.make_sendable(node, held) {
+            self.checkpoints.release();
+            return None;
+        }
+        Some(held)
     }
 
     pub(super) fn release_checkpoint(&mut self) {
@@ -371,8 +376,8 @@ impl<M: StateMachine> Storage<M> {
         }
     }
 
-    pub(super) fn on_copy_lost(&mut self, checkpoint: EntryId) {
-        self.copies.forget(checkpoint);
+    pub(super) fn on_copy_lost(&mut self, shared: &mut Shared<M>, checkpoint: EntryId) {
+        self.copies.discard(shared, checkpoint);
     }
 
     // ---- Sending snapshots ----------------------------------------------------------------------

@@ -119,8 +119,11 @@ impl Backup {
                 return None;
             }
         }
-        let &(last_included, _) = self.held.as_ref()?;
         let ChunkRequest { offset, reply, .. } = *self.request.take()?;
+        let Some((last_included, _)) = self.held else {
+            let _ = reply.send(None);
+            return None;
+        };
         self.replies.push_back(reply);
         Some(CheckpointJob::Load {
             to: replica.node().id(),
@@ -135,6 +138,13 @@ impl Backup {
     /// backup that requested it. The replica ignores such chunks, which are addressed to this
     /// member itself.
     pub(super) fn on_done(&mut self, own_id: NodeId, done: &CheckpointDone) {
+        // A damaged file may be replaced, and the backup must not continue in its replacement.
+        if let CheckpointDone::Unavailable { last_included, unreadable: Some(_), .. } = done
+            && let Some((held, hold)) = &mut self.held
+            && held == last_included
+        {
+            *hold = Weak::new();
+        }
         let chunk = match done {
             &CheckpointDone::Taken { ref snapshot, position, is_complete, .. } => {
                 self.newest =

@@ -4,11 +4,13 @@ mod machine;
 
 use std::time::Duration;
 
+use tenure_disk::{Disk, MemoryDisk};
 use tenure_runtime::causes::{DatabaseError, RecoveryError};
 use tenure_runtime::testing::Cluster;
 use tenure_runtime::{BackupError, Member, Options, StartError, import, restore};
+use tokio::io::{AsyncReadExt, duplex};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use self::machine::{Sum, Tables};
 use crate::cluster::{self, eventually, in_time, leader, propose, propose_until_compacted, read};
@@ -223,6 +225,83 @@ async fn a_failed_copy_fails_only_its_backup() {
     assert!(matches!(in_time(member.backup(Vec::new())).await, Err(BackupError::Unreadable)));
     database.storage().failing_call = "";
     in_time(member.backup(Vec::new())).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn imported_data_of_an_older_level_is_upgraded() {
+    let cluster = Cluster::new(1, 1);
+    let database = Sum::with(existing_data());
+    import(&cluster.options(0).max_feature_level(1), database.clone()).await.unwrap();
+    let member = start(&cluster, 0, &database).await;
+    eventually(async || (member.feature_level() == 2).then_some(())).await;
+    assert_eq!(database.sum(), 50_000);
+}
+
+fn checkpoint_disk(cluster: &Cluster) -> MemoryDisk {
+    cluster.machine(0).directories()[std::path::Path::new("/data/member/snap")].clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_backup_leaves_no_copy() {
+    let cluster = Cluster::new(1, 1);
+    let member = start(&cluster, 0, &Sum::default()).await;
+    cluster.machine(0).set_disk_delay(Duration::from_millis(20));
+    for patience_ms in (10..100).step_by(10) {
+        propose(&member, 1).await;
+        let _ = timeout(Duration::from_millis(patience_ms), member.backup(Vec::new())).await;
+        sleep(Duration::from_secs(10)).await;
+        let names = checkpoint_disk(&cluster).list().unwrap();
+        assert!(!names.iter().any(|name| name.contains(".data")), "{patience_ms}: {names:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_leaves_free_space_for_the_database() {
+    let cluster = Cluster::new(1, 1);
+    let member = start(&cluster, 0, &Sum::default()).await;
+    propose(&member, 1).await;
+    let disk = checkpoint_disk(&cluster);
+    disk.set_capacity_bytes(Some(disk.used_bytes() + 100_000));
+    assert!(matches!(in_time(member.backup(Vec::new())).await, Err(BackupError::Unreadable)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_outlasts_a_snapshot_from_the_leader() {
+    let Lagging { cluster, databases: [.., database], members, sum } = Lagging::new().await;
+    let follower = start(&cluster, 2, &database).await;
+    read(&follower, Sum::sum).await;
+    database.storage().committed.padding = "x".repeat(3 << 19);
+    let (writer, mut reader) = duplex(64 << 10);
+    let read_slowly = async {
+        let mut bytes = vec![reader.read_u8().await.unwrap()];
+        cluster.isolate(2);
+        sleep(Duration::from_secs(3)).await;
+        propose_until_compacted(&members[leader(&members).await], 1).await;
+        cluster.heal();
+        eventually(async || (database.count("load") == 2).then_some(())).await;
+        reader.read_to_end(&mut bytes).await.unwrap();
+        bytes
+    };
+    let (result, backup) = tokio::join!(follower.backup(writer), read_slowly);
+    result.unwrap();
+    let restored = Sum::default();
+    restore(&Cluster::new(2, 1).options(0), restored.clone(), &backup[..]).await.unwrap();
+    assert_eq!(restored.sum(), sum);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_without_new_commands_is_not_loaded() {
+    let Lagging { cluster, databases: [.., database], members, sum } = Lagging::new().await;
+    read(&start(&cluster, 2, &database).await, Sum::sum).await;
+    sleep(Duration::from_secs(3)).await;
+    let leader = &members[leader(&members).await];
+    for priority in 1..40 {
+        leader.set_election_priority(leader.id(), priority).await.unwrap();
+    }
+    let follower = start(&cluster, 2, &database).await;
+    assert_eq!(read(&follower, Sum::sum).await, sum);
+    assert_eq!(follower.metrics().snapshots_installed.get(), 1);
+    assert_eq!(database.count("load"), 1);
 }
 
 #[tokio::test]

@@ -18,6 +18,9 @@ use crate::database::failed;
 use crate::machine::StateMachine;
 use crate::state::State;
 
+/// The free space that a copy leaves, as a multiple of the space reserved for a checkpoint.
+const MARGIN_FACTOR: u64 = 4;
+
 impl<D: Disk> CheckpointWorker<D> {
     pub(super) fn run_copy_job<M: StateMachine>(
         &mut self,
@@ -40,7 +43,9 @@ impl<D: Disk> CheckpointWorker<D> {
                 self.unlisted.clear();
                 self.remove_unlisted().map(|()| done)
             }
-            CopyJob::Remove { kept } => self.remove_copies(kept).map(|()| CopyDone::Removed),
+            CopyJob::Remove(checkpoint) => {
+                self.remove_copy(*checkpoint).map(|()| CopyDone::Removed)
+            }
         }
     }
 
@@ -50,8 +55,14 @@ impl<D: Disk> CheckpointWorker<D> {
         let view = view.map_err(not_saved)?;
         let (id, mut output) = self.create_data_file()?;
         self.unlisted.push(FileName::Data(id));
-        let saved =
-            part::save_copy(view, feature_level, &mut |block| self.append(&mut output, block));
+        let saved = part::save_copy(view, feature_level, &mut |block| {
+            // The database may share the volume, and a failed commit would stop the member.
+            let needed_bytes = block.len() as u64 + MARGIN_FACTOR * self.reserved_bytes;
+            if self.disk.free_bytes().is_some_and(|free_bytes| free_bytes < needed_bytes) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.append(&mut output, block)
+        });
         saved.map_err(|error| match error {
             PartError::Disk(error) => fault("write", self.disk.path_of(&id.to_string()))(error),
             PartError::Machine(error) => not_saved(error),
@@ -84,10 +95,22 @@ impl<D: Disk> CheckpointWorker<D> {
         }
     }
 
-    /// Removes the copies of all checkpoints but the `kept` ones.
-    pub(crate) fn remove_copies(&mut self, kept: &[EntryId]) -> Result<(), CheckpointFault> {
+    /// Removes the copy of the newest checkpoint, which the database contains durably.
+    pub(crate) fn remove_loaded_copy(&mut self) -> Result<(), CheckpointFault> {
+        if let Some(newest) = self.checkpoints.last_mut() {
+            newest.files.clear();
+        }
+        self.remove_unlisted()
+    }
+
+    pub(super) fn has_copy(&self, checkpoint: EntryId) -> bool {
+        let mut manifests = self.checkpoints.iter();
+        manifests.any(|it| it.snapshot.last_included == checkpoint && !it.files.is_empty())
+    }
+
+    fn remove_copy(&mut self, checkpoint: EntryId) -> Result<(), CheckpointFault> {
         for manifest in &mut self.checkpoints {
-            if !kept.contains(&manifest.snapshot.last_included) {
+            if manifest.snapshot.last_included == checkpoint {
                 manifest.files.clear();
             }
         }

@@ -152,7 +152,7 @@ impl<D: Disk> CheckpointWorker<D> {
         });
         if M::HAS_DATABASE {
             self.load_copy(state)?;
-            self.remove_copies(&[])?;
+            self.remove_loaded_copy()?;
         }
         self.forget_incoming()
     }
@@ -201,9 +201,10 @@ impl<D: Disk> CheckpointWorker<D> {
                 .map_err(|error| not_loaded(error, &path))?;
         }
         file.sync().map_err(fault("sync", path))?;
-        if M::HAS_DATABASE {
+        if M::HAS_DATABASE && state.database.stamp != stamp {
             state.database.allow_replacement(&mut state.machine, stamp)?;
         }
+        state.database.sync(&mut state.machine)?;
         segments.push(Segment { last_included, cursor, len_bytes, crc });
         self.publish(
             INCOMING_FILE,
@@ -224,8 +225,10 @@ impl<D: Disk> CheckpointWorker<D> {
             })?;
         }
         if M::HAS_DATABASE {
-            self.load_copy(state)?;
-            self.remove_copies(&[])?;
+            if state.database.awaits_replacement() {
+                self.load_copy(state)?;
+            }
+            self.remove_loaded_copy()?;
         }
         Ok(CheckpointDone::Installed { last_included })
     }

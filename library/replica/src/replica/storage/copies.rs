@@ -16,6 +16,8 @@ use crate::state::Slot;
 /// The number of election timeouts for which a copy without readers is kept, so that a follower can
 /// resume its transfer. A failed copy is retried after the same time.
 const PAUSE_TIMEOUTS: u64 = 10;
+/// The maximum number of times that the delay doubles after consecutive failures.
+const MAX_DOUBLINGS: u32 = 4;
 
 /// The copies of the database on this member's disk, and the demand for another.
 #[derive(Clone, Default, Debug)]
@@ -26,7 +28,9 @@ pub(super) struct Copies {
     unread: Option<EntryId>,
     is_requested: bool,
     jobs_in_flight: usize,
+    /// The earliest time for the next copy, after a failure.
     not_before: Time,
+    doublings: u32,
 }
 
 impl Copies {
@@ -75,33 +79,35 @@ impl Copies {
         if self.jobs_in_flight > 0 {
             return;
         }
-        let count = self.expiries.len();
-        self.expiries.retain(|checkpoint, expiry| {
-            if in_use.contains(checkpoint) {
-                *expiry = after_pause(shared);
-                return true;
+        for checkpoint in self.ids() {
+            if in_use.contains(&checkpoint) {
+                self.expiries.insert(checkpoint, shared.now.after(pause_us(shared)));
+            } else if self.is_requested || self.expiries[&checkpoint] <= shared.now {
+                self.discard(shared, checkpoint);
             }
-            shared.now < *expiry && !self.is_requested
-        });
-        self.unread.take_if(|it| in_use.contains(it) || !self.expiries.contains_key(it));
-        if self.expiries.len() < count {
-            self.submit(shared, CopyJob::Remove { kept: self.ids() });
         }
+        self.unread.take_if(|it| in_use.contains(it) || !self.expiries.contains_key(it));
     }
 
-    /// Records that the copy of a checkpoint cannot be read.
-    pub(super) fn forget(&mut self, checkpoint: EntryId) {
-        self.expiries.remove(&checkpoint);
+    /// Removes the copy of a checkpoint, if it has one.
+    pub(super) fn discard<M: StateMachine>(&mut self, shared: &mut Shared<M>, checkpoint: EntryId) {
+        if self.expiries.remove(&checkpoint).is_some() {
+            self.submit(shared, CopyJob::Remove(checkpoint));
+        }
     }
 
     pub(super) fn on_done<M: StateMachine>(&mut self, shared: &Shared<M>, done: &CopyDone) {
         self.jobs_in_flight -= 1;
         match *done {
             CopyDone::Written { last_included, .. } => {
-                self.expiries.insert(last_included, after_pause(shared));
+                self.expiries.insert(last_included, shared.now.after(pause_us(shared)));
+                self.doublings = 0;
                 self.unread = Some(last_included);
             }
-            CopyDone::NotWritten { .. } => self.not_before = after_pause(shared),
+            CopyDone::NotWritten { .. } => {
+                self.not_before = shared.now.after(pause_us(shared) << self.doublings);
+                self.doublings = MAX_DOUBLINGS.min(self.doublings + 1);
+            }
             CopyDone::ViewOpened | CopyDone::Removed => {}
         }
     }
@@ -112,6 +118,6 @@ impl Copies {
     }
 }
 
-fn after_pause<M: StateMachine>(shared: &Shared<M>) -> Time {
-    shared.now.after(PAUSE_TIMEOUTS * shared.options.raft.election_timeout_us)
+fn pause_us<M: StateMachine>(shared: &Shared<M>) -> u64 {
+    PAUSE_TIMEOUTS * shared.options.raft.election_timeout_us
 }

@@ -13,6 +13,7 @@ use tenure_runtime::{
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Tables {
     pub(super) sum: u64,
+    pub(super) padding: String,
     pub(super) receipts: BTreeMap<u64, Vec<u8>>,
 }
 
@@ -70,6 +71,11 @@ impl StateMachine for Sum {
     type Output = u64;
     const SESSIONS: Sessions<u64> = Sessions::ENABLED;
     const HAS_DATABASE: bool = true;
+    const FEATURE_LEVEL: u8 = 2;
+
+    fn on_upgrade(&mut self, _: &mut Context) {
+        self.transaction.as_mut().unwrap().sum *= 100;
+    }
 
     fn begin(&mut self) -> io::Result<()> {
         let tables = self.call("begin")?.committed.clone();
