@@ -1,0 +1,5 @@
+//! An application on SQLite that is replicated with `tenure-runtime`: see README.md.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+pub mod database;
