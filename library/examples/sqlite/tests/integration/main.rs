@@ -1,6 +1,8 @@
 //! Tests of the SQLite layer, the application and the program. They need `sqlite3` and `strace`.
 
+mod bank;
 mod database;
+mod processes;
 
 use std::path::Path;
 use std::process::Command;
