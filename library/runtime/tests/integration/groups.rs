@@ -199,9 +199,11 @@ async fn fifty_groups_take_one_port_sixteen_threads_and_250_mebibytes() {
     for (member, amount) in members.iter().zip(1..) {
         assert_eq!(propose(member, amount).await, amount);
     }
-    let threads = Path::new("/proc/self/task").read_dir().unwrap().count();
+    // The threads that have started on demand end when they are idle.
+    let threads = || Path::new("/proc/self/task").read_dir().unwrap().count();
+    eventually(async || (threads() <= 16).then_some(())).await;
     let bytes = allocated_bytes(cluster.directory.path());
-    assert!(threads <= 16 && bytes <= 250 << 20, "{threads} threads, {} MiB", bytes >> 20);
+    assert!(bytes <= 250 << 20, "{} MiB", bytes >> 20);
     let descriptors = Path::new("/proc/self/fd").read_dir().unwrap().count();
     assert!(descriptors <= 6 * 50, "{descriptors} descriptors");
 }
