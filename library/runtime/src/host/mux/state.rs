@@ -14,6 +14,10 @@ use super::frame::{Frame, MAX_PAYLOAD_BYTES, StreamId, invalid};
 pub(super) const INITIAL_WINDOW_BYTES: usize = 64 << 10;
 /// The largest receive window, which allows 40 MiB/s on a round trip of 100 ms.
 const MAX_WINDOW_BYTES: usize = 4 << 20;
+/// The size of a batch from which each further stream gets only a small share of it. On a slow
+/// link, a stream that waits for the full shares of all others would be taken for silent.
+const CROWDED_BATCH_BYTES: usize = 128 << 10;
+const CROWDED_SHARE_BYTES: usize = 2 << 10;
 /// The number of unsent `Credit` and `Close` frames at which the connection fails. The peer can
 /// cause these frames, and no window limits them.
 pub(super) const MAX_UNSENT_REPLIES: usize = 16 << 10;
@@ -208,7 +212,9 @@ impl State {
         if data.is_empty() {
             return Poll::Ready(Ok(0));
         }
-        let room = stream.credit_bytes.min(MAX_PAYLOAD_BYTES - stream.batched_bytes);
+        let is_crowded = self.batch.bytes.len() >= CROWDED_BATCH_BYTES;
+        let share = if is_crowded { CROWDED_SHARE_BYTES } else { MAX_PAYLOAD_BYTES };
+        let room = stream.credit_bytes.min(share.saturating_sub(stream.batched_bytes));
         if room == 0 {
             stream.writer = Some(waker.clone());
             return Poll::Pending;

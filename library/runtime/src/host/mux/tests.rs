@@ -101,3 +101,14 @@ async fn a_client_cannot_make_the_server_buffer_without_bound() {
     let flood = (1..3 * MAX_UNSENT_REPLIES as u64).map(|id| (id, open));
     assert_eq!(error_after(flood).await, "the peer sends, but does not read");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hundred_busy_streams_take_turns_within_half_a_megabyte() {
+    let (client, _stalled) = connect(other(duplex(1).0));
+    let data = vec![0; MAX_PAYLOAD_BYTES];
+    let mut queued_bytes = 0;
+    for _ in 0..100 {
+        queued_bytes += client.open(b"busy").unwrap().write(&data).await.unwrap();
+    }
+    assert!(queued_bytes < 500_000, "{queued_bytes}");
+}
