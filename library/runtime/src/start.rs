@@ -154,12 +154,8 @@ impl<M: StateMachine> Recovered<M> {
         let listen_urls = options.listen_urls().expect("the listeners were bound to them");
         let moved = moved_members(&options, &replica);
         let Options { name, client_urls, election_timeout, host, .. } = options;
-        replica.publish(MemberInfo {
-            name,
-            client_urls,
-            directory_id: Some(identity.directory_id),
-            ..MemberInfo::default()
-        });
+        let directory_id = Some(identity.directory_id);
+        replica.publish(MemberInfo { name, client_urls, directory_id, ..MemberInfo::default() });
         let metrics = Metrics::new(identity.member_id);
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
         let (ends, ended) = mpsc::unbounded_channel();
@@ -179,6 +175,7 @@ impl<M: StateMachine> Recovered<M> {
             leadership: leadership.clone(),
             tls,
             listen_urls,
+            moved,
             connections,
             urgent_mesh,
             bulk_mesh,
@@ -204,7 +201,7 @@ impl<M: StateMachine> Recovered<M> {
             Threads { host: host.clone(), inputs: inputs.clone(), ends, metrics: metrics.clone() };
         let context = Context {
             workers: Workers::start(log, checkpoints, (member_disk, identity), &threads)?,
-            peers: Peers::new(transport, moved, bulk.handle(), metrics.peers.clone()),
+            peers: Peers::new(transport, bulk.handle(), metrics.peers.clone()),
             inputs: queue,
             own_inputs: inputs.clone(),
             callers,

@@ -103,6 +103,8 @@ pub(crate) struct TransportContext {
     pub(crate) was_dialed: AtomicBool,
     /// The lock is held for a whole attempt to claim the member's id.
     pub(crate) standing: Mutex<Standing>,
+    /// The URLs that the operator has given for members that have moved. No others are dialed.
+    pub(crate) moved: BTreeMap<NodeId, Vec<Url>>,
 }
 
 /// The progress of this process in showing that it is the member, and not a copy.
@@ -147,7 +149,9 @@ impl TransportContext {
     pub(crate) fn member_hosts(&self) -> BTreeSet<String> {
         let list = self.member_list.borrow();
         let urls = list.members.values().flat_map(|member| &member.peer_urls);
-        urls.filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())).collect()
+        let listed = urls.filter_map(|url| url.parse::<Url>().ok());
+        let moved = self.moved.values().flatten().cloned();
+        listed.chain(moved).map(|url| url.host().to_owned()).collect()
     }
 
     /// Resolves `REMOVAL_GRACE_PERIOD` after the log shows that a connected peer is no longer

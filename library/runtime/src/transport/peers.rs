@@ -36,8 +36,6 @@ pub(crate) struct Peers {
     /// The URLs that members have reported in their handshakes, which may be newer than the member
     /// list.
     reported: BTreeMap<NodeId, Vec<Url>>,
-    /// The URLs that the operator has given for members that have moved. No others are dialed.
-    moved: BTreeMap<NodeId, Vec<Url>>,
     /// The non-member peers whose messages the replica accepts or that other members list, with
     /// their URLs, oldest first.
     unknown: VecDeque<(NodeId, Vec<Url>)>,
@@ -78,7 +76,6 @@ impl Peer {
 impl Peers {
     pub(crate) fn new(
         transport: Arc<TransportContext>,
-        moved: BTreeMap<NodeId, Vec<Url>>,
         bulk_executor: Handle,
         metrics: PeerMetrics,
     ) -> Peers {
@@ -87,7 +84,6 @@ impl Peers {
             known: BTreeMap::new(),
             members: BTreeMap::new(),
             reported: BTreeMap::new(),
-            moved,
             unknown: VecDeque::new(),
             tasks: JoinSet::new(),
             bulk_executor,
@@ -224,7 +220,7 @@ impl Peers {
             let new: Vec<Url> = urls.iter().filter(|url| !known.contains(url)).cloned().collect();
             known.extend(new);
         }
-        for (id, urls) in &self.moved {
+        for (id, urls) in &self.transport.moved {
             wanted.entry(*id).and_modify(|known| known.clone_from(urls));
         }
         wanted.retain(|_, urls| !urls.is_empty());

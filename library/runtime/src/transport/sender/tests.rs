@@ -48,6 +48,7 @@ fn transport() -> Arc<TransportContext> {
         urgent_mesh: Mesh::new(id(1), Lane::Urgent, true).0,
         bulk_mesh: Mesh::new(id(1), Lane::Bulk, true).0,
         was_dialed: false.into(),
+        moved: [].into(),
         standing: Mutex::default(),
     })
 }
