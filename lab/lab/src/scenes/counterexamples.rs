@@ -8,7 +8,7 @@ use crate::recording::{Fact, Recording};
 use crate::scene::Scene;
 use crate::settings::Settings;
 
-/// The time for which a run continues if its switch is turned off, in milliseconds.
+/// The time for which a run continues after its violation, in milliseconds.
 const AFTERMATH_MS: u64 = 400;
 
 /// The scenes, in the order of [`Switch::ALL`]. They are built once, so their texts may be leaked.

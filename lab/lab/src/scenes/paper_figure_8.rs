@@ -51,10 +51,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             [125, 235, 420].map(|at_ms| run.logs_at(at_ms).join(" ")) == figure,
         ),
         Fact::new("n1 does not commit entry 2", run.state_at(1, 420).commit < 2),
-        match run.verdict {
-            None => Fact::new("Term 3 replaces it, as in (d)", run.logs_at(720) == ["13"; 5]),
-            // The run ends at the violation, before the entry is replaced.
-            Some(_) => Fact::new("The run reaches (d) without a violation", false),
-        },
+        Fact::new("Term 3 replaces it, as in (d)", run.logs_at(720) == ["13"; 5]),
     ]
 }

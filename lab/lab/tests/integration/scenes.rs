@@ -49,6 +49,17 @@ fn counting_replicas_of_an_earlier_term_loses_an_entry_in_figure_8_d_only() {
     assert_eq!(verdict("paper-figure-8-e"), None);
 }
 
+#[test]
+fn figure_8_continues_after_the_violation_until_the_committed_entry_is_overwritten() {
+    let run = play(&order(&[("scene", "paper-figure-8"), ("set", "commit-old-terms:1")]));
+    let before = run.state_at(1, 420);
+    assert_eq!((before.commit, before.term_at(2)), (2, Some(2)));
+    for member in 1..=5 {
+        assert_eq!(run.last_state(member).term_at(2), Some(3), "n{member}");
+    }
+    assert_eq!(run.told("n5 leads term 5"), run.verdict.map(|it| it.at_us));
+}
+
 /// Every behaviour number in docs/internals/behaviours.md that has no scene must be listed in
 /// docs/internals/laboratory.md, after “No scene yet: ”.
 #[test]
