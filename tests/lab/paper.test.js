@@ -96,3 +96,55 @@ test('after a switch, the logs are in view and the keys work', async (t) => {
   assert.match(page.url(), /at=425$/);
   assert.ok((await page.locator('.logs').boundingBox()).y >= 0);
 });
+
+test('figure 8 marks the committed entry, and shows how it is overwritten', async (t) => {
+  const page = await open(t, 'paper-figure-8&set=commit-old-terms:1');
+  const terms = () => page.locator('.logs .cell.marked b').allTextContents();
+  await page.locator('.verdict button').click();
+  await drawn(page);
+  assert.equal(await page.locator('.ring .violator .name').textContent(), 'n5');
+  assert.deepEqual(await terms(), ['2', '3']);
+  await press(page, 'End');
+  assert.deepEqual(await terms(), ['3', '3']);
+});
+
+test('every counterexample marks its node, and its entry or its requests', async (t) => {
+  const page = await open(t, 'paper-election');
+  const { switches } = await (await fetch(`${address}data/run?scene=paper-election`)).json();
+  for (const { scene, claim, reason } of switches) {
+    await page.goto(`${address}#scene=${scene}`);
+    await page.locator('.captions').getByText(reason).waitFor();
+    await page.locator('.verdict button').click();
+    await drawn(page);
+    assert.equal(await page.locator('.ring .violator').count(), 1, scene);
+    const evidence = { 'Violates Election Safety': '.ring .involved', 'Violates Linearizability': '.requests .marked' }[claim] ?? '.logs .cell.marked';
+    assert.ok((await page.locator(evidence).count()) > 0, scene);
+  }
+});
+
+test('the chart of the requests shows a stale read after the write that it misses', async (t) => {
+  for (const scene of ['mistake-read-locally', 'mistake-skip-snapshot-data', 'quorums']) {
+    const page = await open(t, scene);
+    const [write, read] = await Promise.all([0, 1].map((at) => page.locator('.requests .marked .interval').nth(at).boundingBox()));
+    assert.ok(write.x + write.width < read.x, scene);
+    const keys = (await page.locator('.requests li').allTextContents()).map((text) => text.split(/[ =]/)[2]);
+    assert.equal(new Set(keys).size, 1, scene);
+  }
+});
+
+test('no term is red or green', async (t) => {
+  const page = await open(t, 'paper-election');
+  for (const colorScheme of ['light', 'dark']) {
+    await page.emulateMedia({ colorScheme });
+    const hue = (name) => page.evaluate((name) => {
+      document.body.style.color = `oklch(from var(--${name}) l c h)`;
+      return parseFloat(getComputedStyle(document.body).color.split(' ')[2]);
+    }, name);
+    for (let term = 1; term <= 6; term++) {
+      for (const reserved of ['fault', 'good']) {
+        const degrees = Math.abs((await hue(`t${term}`)) - (await hue(reserved)));
+        assert.ok(Math.min(degrees, 360 - degrees) > 40, `${colorScheme}: term ${term} and ${reserved}`);
+      }
+    }
+  }
+});

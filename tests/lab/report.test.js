@@ -9,6 +9,8 @@ import { after, before, test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { BINARY, drawn, launch, open, press } from './browser.js';
 
+const LAPTOP = { viewport: { width: 1366, height: 768 } };
+
 let browser;
 const scratch = mkdtempSync(join(tmpdir(), 'tenure-reports-'));
 const badNode = (mode) => ['--stage', 'election', '--no-shrink', '--', process.execPath, 'bad-node.js', mode];
@@ -52,6 +54,32 @@ test('a report opens at the violation, and steps through the output of one node'
   await press(page, 'Home');
   await page.getByLabel('Raw JSON').check();
   assert.equal(JSON.parse(await text(page, '.exchanges .now .stdin samp')).body.node_id, 'n2');
+});
+
+test('a report marks the node and the entry, and shows the term of a snapshot', async (t) => {
+  const page = await report(t, badNode('snapshot'), LAPTOP);
+  assert.equal(await text(page, '.ring .violator .name'), 'n2');
+  assert.deepEqual(await page.locator('.ring .involved .name').allTextContents(), ['n1']);
+  assert.equal(await text(page, '.logs .head.marked'), '20');
+  assert.deepEqual(await page.locator('.logs .cell.marked b').allTextContents(), ['1', '2']);
+  assert.ok((await page.locator('.logs .head').count()) >= 20);
+  await page.getByLabel('Commands').check();
+  await page.locator('.logs .cell.marked').getByText('19').waitFor();
+  await page.getByRole('button', { name: 'Later entries' }).click({ clickCount: 5 });
+  await page.locator('.logs .head').getByText('60').waitFor();
+  await press(page, 'Home');
+  assert.equal(await page.locator('.logs .marked, .violator, .involved').count(), 0);
+});
+
+test('on a laptop, the playback controls cover no part of the failure', async (t) => {
+  for (const [mistake, evidence] of [['commit-old-terms', '.logs'], ['respond-before-commit', '.requests']]) {
+    const page = await report(t, ['--stage', 'replication', '--', BINARY, 'lab', 'node', '--mistake', mistake], LAPTOP);
+    const controls = await page.locator('footer').boundingBox();
+    for (const part of ['.checked', '.ring', '.story .violation', '.exchanges', evidence]) {
+      const { y, height } = await page.locator(part).boundingBox();
+      assert.ok(y >= 0 && y + height <= controls.y, `${mistake}: ${part}`);
+    }
+  }
 });
 
 test('the text of a node is escaped', async (t) => {

@@ -131,7 +131,8 @@ export class Lanes {
     strip.show(context, now, Math.min(from + span, run.length), this.x(now));
     context.globalAlpha = 1;
     if (selection && 'flight' in selection) strip.paintFlight(context, { from, until: from + span, x: (at) => this.x(at) }, selection.flight, true);
-    if (this.parting !== undefined && this.parting >= from) this.paintParting(context, this.parting, height);
+    if (this.parting !== undefined && this.parting >= from) this.paintMarker(context, this.parting, height, 'here they part');
+    if (run.verdict?.t >= from && run.verdict.t <= from + span) this.paintMarker(context, run.verdict.t, height, 'violation');
     context.fillStyle = colour('ink');
     context.fillRect(this.x(t) - 0.75, 14, 1.5, height - 14);
     context.font = '600 13px system-ui, sans-serif';
@@ -140,12 +141,13 @@ export class Lanes {
   }
 
   /**
-   * Draws the dashed line at the time at which the compared runs diverge.
+   * Draws a dashed line with a label at time `t`.
    * @param {CanvasRenderingContext2D} context
    * @param {number} t
    * @param {number} height
+   * @param {string} label
    */
-  paintParting(context, t, height) {
+  paintMarker(context, t, height, label) {
     context.strokeStyle = context.fillStyle = colour('fault');
     context.lineWidth = 1.5;
     context.setLineDash([5, 4]);
@@ -156,7 +158,9 @@ export class Lanes {
     context.setLineDash([]);
     context.font = '600 11px system-ui, sans-serif';
     context.textBaseline = 'bottom';
-    context.fillText('here they part', this.x(t) + 5, height - 1);
+    const width = context.measureText(label).width + 5;
+    const fits = this.x(t) + width < NAMES + this.width;
+    context.fillText(label, this.x(t) + (fits ? 5 : -width), height - 1);
   }
 
   /**

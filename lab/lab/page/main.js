@@ -188,7 +188,7 @@ function openReport(run, report) {
   const [verdict, ring, logs, story, output, lanes, dock, bar] = views.map((view) => view.element);
   document.title = `${run.title} · Tenure`;
   main.replaceChildren(html('div', { class: 'report' },
-    html('h1', {}, run.title), html('div', { class: 'outcome' }, verdict, summary(its, report)), ring, html('div', { class: 'state' }, logs, story), output, lanes), bar);
+    html('h1', {}, run.title), html('div', { class: 'outcome' }, verdict, logs, summary(its, report), lanes), html('div', { class: 'state' }, ring, story), output), bar);
   bar.prepend(dock);
   its.draw();
 }

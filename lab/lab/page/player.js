@@ -1,6 +1,7 @@
 // The playback state of a run: the current time, the speed and the selection. The player calls the
 // views whenever they must be redrawn.
 
+import { marksOf } from './marks.js';
 import { parting } from './futures.js';
 import { lastUntil } from './recording.js';
 
@@ -23,6 +24,7 @@ export class Player {
    */
   constructor(run, other = null) {
     this.run = run;
+    this.marks = marksOf(run);
     this.other = other;
     /**
      * The point at which `run` and `other` diverge.

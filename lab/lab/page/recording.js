@@ -13,6 +13,7 @@
  * @property {number} leader
  * @property {[number, number]} timer The start and the deadline of the election timer.
  * @property {number} start The index of the last compacted entry, after which the log starts.
+ * @property {number} [start_term] The term of the last compacted entry.
  * @property {[number, number][]} terms The first index and the term of each span of log entries
  *   with the same term.
  * @property {number} last The index of the last log entry.
@@ -121,6 +122,10 @@ export class Recording {
     this.verdict = run.verdict && { ...run.verdict, t: ms(run.verdict.t) };
     /** @type {Moment[]} */
     this.moments = run.moments.map((/** @type {Moment} */ moment) => ({ ...moment, t: ms(moment.t) }));
+    if (this.verdict) {
+      const { t, machine, checker } = this.verdict;
+      this.moments.splice(lastUntil(this.moments, t) + 1, 0, { t, m: machine, kind: 'violation', text: `A rule is broken: ${checker}` });
+    }
     this.entries = new Map(run.entries.map((/** @type {any[]} */ [index, term, text]) => [`${index}@${term}`, text]));
     /** @type {Request[]} */
     this.requests = run.requests.map((/** @type {any} */ it) => ({

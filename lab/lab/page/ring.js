@@ -25,6 +25,7 @@ const SHOWN_FLIGHTS = 200;
 
 /** @type {Record<string, string>} */
 const ROLES = { follower: 'follower', precandidate: 'pre-candidate', candidate: 'candidate', leader: 'leader' };
+const MARKS = { violator: 'broke the rule', involved: 'involved in the violation' };
 
 /**
  * Returns a short label for a member's role, or for its status if it is down or paused.
@@ -105,9 +106,10 @@ export class Ring {
     const name = svg('text', { class: 'name', y: -r * 0.26, 'font-size': r * 0.38 }, `n${machine + 1}`);
     const role = svg('text', { class: 'role', y: r * 0.14, 'font-size': r * 0.27 });
     const term = svg('text', { class: 'term', y: r * 0.5, 'font-size': r * 0.25 });
+    const badge = svg('g', { class: 'alert', transform: `translate(${(r + 12) * 0.87} ${(r + 12) * -0.5})` }, svg('circle', { r: 14 }), svg('text', { y: 7 }, '!'));
     const choose = () => this.player.select({ machine });
     const element = svg('g', { transform: `translate(${x} ${y})`, role: 'button', tabindex: 0, onclick: choose, onkeydown: onEnter(choose) },
-      svg('circle', { r: r + 11, class: 'halo' }), svg('circle', { r: r + 6, class: 'track' }), clock, body, name, role, term);
+      svg('circle', { r: r + 13, class: 'outline' }), svg('circle', { r: r + 11, class: 'halo' }), svg('circle', { r: r + 6, class: 'track' }), clock, body, name, role, term, badge);
     return { element, clock, name, role, term };
   }
 
@@ -119,9 +121,10 @@ export class Ring {
       const left = state.health === 'up' && ends > began ? Math.max(0, Math.min(1, (ends - t) / (ends - began))) : 0;
       const name = state.name ?? `n${state.id || machine + 1}`;
       const isChosen = selection !== null && 'machine' in selection && selection.machine === machine;
+      const mark = t >= run.verdict?.t && this.player.marks.machines.get(machine);
       set(member.element, {
-        class: `member ${termClass(state.term)} ${state.health} ${state.role}${isChosen ? ' chosen' : ''}`,
-        'aria-label': `${name} ${roleOf(state)}, ${termOf(run, state)}`,
+        class: `member ${termClass(state.term)} ${state.health} ${state.role}${isChosen ? ' chosen' : ''}${mark ? ` ${mark}` : ''}`,
+        'aria-label': `${name} ${roleOf(state)}, ${termOf(run, state)}${mark ? `, ${MARKS[mark]}` : ''}`,
         'aria-pressed': String(isChosen),
       });
       set(member.clock, { 'stroke-dasharray': `${(left * 100).toFixed(1)} 100`, visibility: left ? 'visible' : 'hidden' });
@@ -215,7 +218,7 @@ export class Ring {
     const isKnown = request.known <= t;
     // Labels are above the members in the upper half of the ring, and below the other members.
     const isUpper = y < HEIGHT / 2;
-    const down = isUpper ? y - this.radius - 17 - place * 16 : y + this.radius + 26 + place * 16;
+    const down = isUpper ? y - this.radius - 20 - place * 16 : y + this.radius + 29 + place * 16;
     const mark = isKnown ? ` → ${request.response.replace(/^(error \d+) .*/, '$1')}` : ' …';
     return { x: x.toFixed(0), y: down.toFixed(0), class: isKnown ? `known${/^(unknown|not|error)\b/.test(request.response) ? ' failed' : ''}` : 'open', text: request.text + mark };
   }

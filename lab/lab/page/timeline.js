@@ -114,6 +114,10 @@ export class Timeline {
       context.arc(x(moment.t), height - BARS + 6, mark === 'soft' ? 2 : 3.5, 0, 7);
       context.fill();
     }
+    if (run.verdict) {
+      context.fillStyle = colour('fault');
+      context.fillRect(x(run.verdict.t) - 2, height - BARS, 4, BARS);
+    }
     if (this.curve.length > 0) this.paintCurve(context, x, height - BARS - 4);
   }
 

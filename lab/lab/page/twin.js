@@ -2,6 +2,7 @@
 // without the user's last change.
 
 import { html } from './dom.js';
+import { marksOf } from './marks.js';
 import { Ring } from './ring.js';
 
 /**
@@ -16,7 +17,7 @@ import { Ring } from './ring.js';
  * @param {Recording} run
  */
 export function shadow(player, run) {
-  const it = { run, selection: null, select: () => {}, rest: (/** @type {number} */ t) => player.rest(t), draw: () => player.draw(), get t() { return Math.min(player.t, run.length); } };
+  const it = { run, marks: marksOf(run), selection: null, select: () => {}, rest: (/** @type {number} */ t) => player.rest(t), draw: () => player.draw(), get t() { return Math.min(player.t, run.length); } };
   return /** @type {Player} */ (/** @type {unknown} */ (it));
 }
 

@@ -2,6 +2,7 @@
 // run at many times, and the fraction of them that also fail is drawn as a curve on the timeline.
 
 import { html, set } from './dom.js';
+import { requestChart } from './requests.js';
 
 /**
  * @typedef {import('./player.js').Player} Player
@@ -35,6 +36,7 @@ export class Verdict {
       verdict && html('h2', { class: 'verdict' }, `A rule was broken: ${verdict.checker} `, html('button', { onclick: () => player.rest(verdict.t) }, `at ${Number(verdict.t.toFixed(1))} ms`)),
       verdict && html('p', { class: 'cause' }, verdict.cause),
       verdict && html('p', { class: 'quiet' }, verdict.statement && `The rule: ${verdict.statement}`),
+      requestChart(player),
       verdict && branch && html('div', { class: 'choices' }, this.button), this.found);
   }
 

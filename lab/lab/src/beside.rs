@@ -105,6 +105,7 @@ fn recording_of(trace: Trace, plan: &Plan) -> Recording {
             checker: verdict.rule,
             statement: "",
             cause: verdict.cause,
+            machine: None,
         }),
         ..Recording::default()
     }

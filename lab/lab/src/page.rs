@@ -49,12 +49,13 @@ const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
 const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
 const STYLE: &str = include_str!("../page/lab.css");
 /// The page's JavaScript modules.
-const MODULES: [PageFile; 30] = files!(
+const MODULES: [PageFile; 32] = files!(
     "text/javascript; charset=utf-8":
     "address.js" "changes.js" "dom.js" "engine.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js"
     "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js"
     "output.js" "recording.js" "report.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js"
-    "switches.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
+    "switches.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js" "marks.js"
+    "requests.js"
 );
 
 /// Returns the static file with this name, if there is one. The empty name is the HTML page.

@@ -80,6 +80,7 @@ fn play_server(order: &RunSpec) -> Recording {
                 checker: violation.checker,
                 statement: "",
                 cause: violation.cause,
+                machine: None,
             });
             break;
         }

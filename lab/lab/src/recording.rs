@@ -136,8 +136,11 @@ pub struct Verdict {
     pub checker: &'static str,
     /// The definition of the rule, if the Raft tester has checked it; otherwise empty.
     pub statement: &'static str,
-    /// A description of the violation.
+    /// A description of the violation. The page marks the members, the entry and the requests that
+    /// it names (`page/marks.js`).
     pub cause: String,
+    /// The machine whose step violated the rule, if the engine knows it.
+    pub machine: Option<usize>,
 }
 
 impl Recording {

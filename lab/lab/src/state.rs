@@ -60,6 +60,8 @@ pub struct State {
     pub timer: (u64, u64),
     /// The index of the last compacted entry, after which the member's log starts.
     pub start: u64,
+    /// The term of the last compacted entry. A tested program need not report it.
+    pub start_term: u64,
     /// The terms of the log's entries, run-length encoded: the first index and the term of each
     /// run.
     pub terms: Rc<Vec<(u64, u64)>>,
@@ -104,6 +106,7 @@ impl State {
             leader: number(status.leader_id),
             timer: before.timer,
             start: log.start().index.0,
+            start_term: log.start().term.0,
             terms: terms_of(log, before),
             last: status.last.index.0,
             durable: status.persisted_index.0,
@@ -200,6 +203,8 @@ struct Change<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     start: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    start_term: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     terms: Option<&'a [(u64, u64)]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last: Option<u64>,
@@ -251,6 +256,7 @@ fn change_of<'a>(seen: &'a Seen, old: &State) -> Change<'a> {
         leader: new(now.leader, old.leader),
         timer: new(now.timer, old.timer),
         start: new(now.start, old.start),
+        start_term: new(now.start_term, old.start_term),
         terms: (now.terms != old.terms).then(|| now.terms.as_slice()),
         last: new(now.last, old.last),
         durable: new(now.durable, old.durable),

@@ -55,6 +55,9 @@ pub(crate) fn recording(trace: &Trace, nodes: usize) -> Recording {
             checker: violation.rule.name(),
             statement: violation.rule.statement(),
             cause: clip(&violation.cause, MAX_CAUSE),
+            machine: (trace.exchanges.last())
+                .filter(|exchange| exchange.at_ms == violation.at_ms)
+                .map(|exchange| exchange.node.0),
         }),
         ..Recording::default()
     }
@@ -124,6 +127,7 @@ impl StateConverter {
             timer: (change.timer_ms.filter(|_| role != Role::Leader))
                 .map_or((0, 0), |(from_ms, until_ms)| (from_ms * 1_000, until_ms * 1_000)),
             start: node.snapshot_index,
+            start_term: node.snapshot_term.unwrap_or(0),
             terms: Rc::clone(&log.terms),
             texts: Rc::clone(&log.texts),
             last: node.last_index(),
