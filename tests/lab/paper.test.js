@@ -148,3 +148,18 @@ test('no term is red or green', async (t) => {
     }
   }
 });
+
+test('the start page has content while it loads, and introduces the tester', async (t) => {
+  const page = await openIn(browser, t, 'about:blank');
+  const held = (url) => new Promise((arrived) => page.route(url, arrived));
+  const script = held('**/main.js');
+  const catalogue = held('**/data/scenes');
+  await page.goto(address, { waitUntil: 'commit' });
+  await page.getByText('Loading the laboratory').waitFor();
+  await (await script).continue();
+  await page.getByText('Loading the scenes').waitFor();
+  assert.ok(await page.getByText('tenure lab test').isVisible());
+  await (await catalogue).continue();
+  await page.locator('.loading').waitFor({ state: 'detached', timeout: 120_000 });
+  assert.ok(await page.getByText('tenure lab test').isVisible());
+});

@@ -43,6 +43,26 @@ function picture({ reigns, machines, length_us: length }) {
  */
 const searchable = (text) => text.normalize('NFKD').toLowerCase().replace(/[^\p{L}\p{N}]/gu, '').replace(/lineari[sz]ab(le|ility)/g, 'linearizability linearizable');
 
+/** Builds the introduction to the scenes and to the Raft tester. */
+function welcome() {
+  return html('div', { class: 'welcome' },
+    html('div', { class: 'intro' },
+      html('h1', {}, plays ? 'See Raft happen, and try to break it' : 'See Raft happen'),
+      html('p', {}, `Each scene makes a claim and shows it, first on the paper’s Raft, whose rules you can break, and then on the code that Tenure’s servers run. ${plays
+        ? 'Stop at any moment, go back, crash a member, cut a link: everything is played again, and the address is a link to what you see.'
+        : 'Stop at any moment and go back; the address is a link to what you see. The scenes here are recorded: to crash members and cut links, run “tenure lab”.'}`)),
+    html('section', { class: 'box tester' },
+      html('h2', {}, 'Test your own Raft'),
+      html('p', {}, 'The Raft tester runs your program, in any language, under crashes and partitions. If it breaks a rule, you get a report that plays like these scenes.'),
+      html('pre', {}, 'tenure lab starter python my-raft  # or go, or rust\ncd my-raft\ntenure lab test -- python3 raft.py'),
+      html('p', { class: 'quiet' }, 'The tutorial is docs/start/write-raft.md in Tenure’s repository.')));
+}
+
+/** Builds the part of the start page that does not have to wait for the catalogue. */
+export function loadingList() {
+  return html('div', { class: 'list' }, welcome(), html('p', { class: 'loading', role: 'status' }, 'Loading the scenes…'));
+}
+
 /** Builds the start page. @param {Listed[]} scenes */
 export function list(scenes) {
   const cards = scenes.map((scene) => ({
@@ -85,11 +105,7 @@ export function list(scenes) {
     location.hash = `#seed=${seed.value}`;
   };
   return html('div', { class: 'list' },
-    html('div', { class: 'intro' },
-      html('h1', {}, plays ? 'See Raft happen, and try to break it' : 'See Raft happen'),
-      html('p', {}, `Each scene makes a claim and shows it, first on the paper’s Raft, whose rules you can break, and then on the code that Tenure’s servers run. ${plays
-        ? 'Stop at any moment, go back, crash a member, cut a link: everything is played again, and the address is a link to what you see.'
-        : 'Stop at any moment and go back; the address is a link to what you see. The scenes here are recorded: to crash members and cut links, run “tenure lab”.'}`)),
+    welcome(),
     html('div', { class: 'search', role: 'search' }, html('label', { for: 'search' }, 'Find a scene'), search, found),
     chapters[0].element,
     plays && html('section', { class: 'tours', 'aria-label': 'Tours' },

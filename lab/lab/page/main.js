@@ -6,7 +6,7 @@ import { Changes } from './changes.js';
 import { html } from './dom.js';
 import { Guide } from './guide.js';
 import { Lanes } from './lanes.js';
-import { list } from './list.js';
+import { list, loadingList } from './list.js';
 import { Logs } from './logs.js';
 import { Output } from './output.js';
 import { Panel } from './panel.js';
@@ -50,6 +50,12 @@ async function follow() {
     guide?.follow();
     if (wanted.at !== null && Math.abs(player.t - wanted.at) > 0.06) player.rest(wanted.at);
     return;
+  }
+  if (isList) {
+    player?.retire();
+    player = guide = null;
+    shown = '';
+    main.replaceChildren(loadingList());
   }
   try {
     const [data, other] = await Promise.all([isList ? source.scenes() : source.run(wanted), wanted.two && wanted.steps.length ? without(wanted) : null]);
