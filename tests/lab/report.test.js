@@ -40,7 +40,7 @@ test('a report opens at the violation, and steps through the output of one node'
   const page = await report(t, ['--stage', 'replication', '--', BINARY, 'lab', 'node', '--mistake', 'commit-old-terms']);
   const time = async (selector) => Number((await text(page, selector)).match(/\d+/)[0]);
   assert.match(await text(page, '.checked'), /Current-Term Commit.*figure 8/s);
-  assert.match(await text(page, '.summary code'), /--seed \d+ .*commit-old-terms/);
+  assert.match(await text(page, '.summary code'), /--script \S+ .*commit-old-terms/);
   const [event, list] = await Promise.all(['.story .now', '.story'].map((it) => page.locator(it).boundingBox()));
   assert.ok(event.y + event.height <= list.y + list.height + 1, 'the last event is in view');
   const end = await time('.verdict');

@@ -1,12 +1,13 @@
 //! The subcommands of `tenure lab` that concern the Raft tester.
 
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::value_parser;
 use tenure_lab_models::raft::Switch;
-use tenure_raft_tester::{Rule, Stage};
+use tenure_raft_tester::{MAX_NODES, Rule, Stage};
 
 use crate::starter::Language;
 
@@ -53,6 +54,17 @@ pub struct TestArguments {
     /// Replay one seed, and write its report even if it passes
     #[arg(long, conflicts_with_all = ["seeds", "from"])]
     pub(crate) seed: Option<u32>,
+    /// Run a script of faults and requests instead of the stages; may be repeated
+    #[arg(long = "script", value_name = "FILE")]
+    #[arg(conflicts_with_all = ["stages", "seeds", "from", "seed", "nodes"])]
+    pub(crate) scripts: Vec<PathBuf>,
+    /// The number of nodes [default: depends on the seed]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..=MAX_NODES as i64))]
+    pub(crate) nodes: Option<u8>,
+    /// The number of seeds that run in parallel, which does not affect the result
+    #[arg(long, short, value_name = "N", default_value_t = 1)]
+    #[arg(value_parser = value_parser!(u8).range(1..))]
+    pub(crate) jobs: u8,
     /// Run the later stages even if one fails
     #[arg(long)]
     pub(crate) keep_going: bool,
@@ -80,22 +92,38 @@ pub struct TestArguments {
 }
 
 impl TestArguments {
+    pub(crate) fn seed_range(&self) -> Range<u64> {
+        let first = u64::from(self.seed.unwrap_or(self.from));
+        first..first + if self.seed.is_some() { 1 } else { u64::from(self.seeds) }
+    }
+
     pub(crate) fn step_timeout(&self) -> Duration {
         Duration::from_secs(self.step_timeout.into())
     }
 
-    /// Returns the shell command that repeats the seeds from `first` to `last` of this test.
-    pub(crate) fn replay_command(&self, stage: Stage, first: u64, last: u64) -> String {
+    /// Returns the shell command that repeats the seeds of this test up to `last`.
+    pub(crate) fn seeds_command(&self, stage: Stage, last: u64) -> String {
+        let first = self.seed_range().start;
         let seeds = match last - first + 1 {
             1 => format!("--seed {first}"),
             count => format!("--from {first} --seeds {count}"),
         };
-        let mut words = vec![format!("tenure lab test --stage {} {seeds}", stage.name())];
+        let nodes = self.nodes.map(|count| format!(" --nodes {count}")).unwrap_or_default();
+        self.command(&format!("--stage {} {seeds}{nodes}", stage.name()))
+    }
+
+    /// Returns the shell command that runs a script with the options of this test.
+    pub(crate) fn script_command(&self, path: &Path) -> String {
+        let path = path.to_string_lossy();
+        self.command(&format!("--script {}", shlex::try_quote(&path).expect("a path has no NUL")))
+    }
+
+    fn command(&self, selection: &str) -> String {
+        let mut words = vec![format!("tenure lab test {selection}")];
         if self.step_timeout != STEP_SECONDS {
             words.push(format!("--step-timeout {}", self.step_timeout));
         }
         words.extend(self.ignored.iter().map(|rule| format!("--ignore {}", flag_value(*rule))));
-        words.extend(self.no_shrink.then(|| "--no-shrink".to_owned()));
         words.extend(self.strict.then(|| "--strict".to_owned()));
         let program = shlex::try_join(self.program.iter().map(String::as_str));
         format!("{} -- {}", words.join(" "), program.expect("an argument has no NUL"))
@@ -112,7 +140,7 @@ fn positive() -> impl TypedValueParser<Value = u32> {
 
 fn stage() -> impl TypedValueParser<Value = Stage> {
     PossibleValuesParser::new(Stage::ALL.map(Stage::name))
-        .try_map(|name| Stage::ALL.into_iter().find(|it| it.name() == name).ok_or("unknown stage"))
+        .try_map(|name| Stage::named(&name).ok_or("unknown stage"))
 }
 
 fn switch() -> impl TypedValueParser<Value = Switch> {

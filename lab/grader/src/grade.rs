@@ -1,16 +1,16 @@
 //! `tenure lab test`: runs the stages in order, and writes their reports.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use tenure_raft_tester::{Rule, Run, Stage};
+use tenure_raft_tester::{Plan, Rule, Run, Stage};
 
 use crate::arguments::TestArguments;
 use crate::junit::{self, Outcome};
 use crate::process::Process;
-use crate::processes::Processes;
+use crate::result::StageResult;
 use crate::stage::Tester;
 use crate::terminal::{self, Progress};
 
@@ -18,12 +18,41 @@ use crate::terminal::{self, Progress};
 /// command that replays the run.
 pub type Render = fn(title: &str, replay_command: &str, run: &Run) -> String;
 
+/// A test that has a result of its own.
+enum Test {
+    Stage(Stage),
+    Script(PathBuf, Plan),
+}
+
+impl Test {
+    fn name(&self) -> String {
+        match self {
+            Test::Stage(stage) => stage.name().to_owned(),
+            Test::Script(path, _) => path.file_stem().unwrap_or_default().display().to_string(),
+        }
+    }
+}
+
+fn select(arguments: &TestArguments) -> anyhow::Result<Vec<Test>> {
+    if arguments.scripts.is_empty() {
+        let is_selected =
+            |stage: &Stage| arguments.stages.is_empty() || arguments.stages.contains(stage);
+        return Ok(Stage::ALL.into_iter().filter(is_selected).map(Test::Stage).collect());
+    }
+    let read = |path: &PathBuf| {
+        let context = || format!("cannot read the script {}", path.display());
+        let text = fs::read_to_string(path).with_context(context)?;
+        let plan: Plan = text.parse().map_err(anyhow::Error::msg).with_context(context)?;
+        Ok(Test::Script(path.clone(), Plan { ignored: arguments.ignored.clone(), ..plan }))
+    };
+    arguments.scripts.iter().map(read).collect()
+}
+
 pub(crate) fn run(arguments: &TestArguments, render: Render) -> anyhow::Result<ExitCode> {
-    let is_selected =
-        |stage: &Stage| arguments.stages.is_empty() || arguments.stages.contains(stage);
-    let stages = Stage::ALL.into_iter().filter(is_selected);
-    let mut outcomes: Vec<_> = stages.map(|stage| (stage, Outcome::Unfinished)).collect();
-    let write_junit = |outcomes: &[(Stage, Outcome)]| {
+    let tests = select(arguments)?;
+    let mut outcomes: Vec<_> =
+        tests.iter().map(|test| (test.name(), Outcome::Unfinished)).collect();
+    let write_junit = |outcomes: &[(String, Outcome)]| {
         arguments.junit.iter().try_for_each(|path| write(path, &junit::document(outcomes)))
     };
     write_junit(&outcomes)?;
@@ -36,13 +65,13 @@ pub(crate) fn run(arguments: &TestArguments, render: Render) -> anyhow::Result<E
         )
     })?;
     let mut has_failed = false;
-    for position in 0..outcomes.len() {
-        let (stage, outcome) = &mut outcomes[position];
+    for (position, test) in tests.iter().enumerate() {
+        let (name, outcome) = &mut outcomes[position];
         *outcome = if has_failed && !arguments.keep_going {
-            terminal::print(&format!("{:<12} skipped", stage.name()));
+            terminal::print(&format!("{name:<12} skipped"));
             Outcome::Skipped
         } else {
-            grade_stage(*stage, arguments, render)?
+            grade(test, arguments, render)?
         };
         has_failed |= matches!(outcome, Outcome::Failed { .. });
         write_junit(&outcomes)?;
@@ -50,30 +79,20 @@ pub(crate) fn run(arguments: &TestArguments, render: Render) -> anyhow::Result<E
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn grade_stage(stage: Stage, arguments: &TestArguments, render: Render) -> anyhow::Result<Outcome> {
-    let mut tester = Tester {
-        program: Processes::new(&arguments.program, arguments.step_timeout()),
-        ignored: arguments.ignored.clone(),
-        is_shrinking: !arguments.no_shrink,
-        is_strict: arguments.strict,
+fn grade(test: &Test, arguments: &TestArguments, render: Render) -> anyhow::Result<Outcome> {
+    let mut tester = Tester::new(arguments);
+    let result = match test {
+        Test::Stage(stage) => {
+            let mut progress = Progress::new(*stage);
+            tester.run_stage(*stage, &mut |text| progress.show(text))
+        }
+        Test::Script(_, plan) => tester.run_script(plan),
     };
-    let first = u64::from(arguments.seed.unwrap_or(arguments.from));
-    let count = if arguments.seed.is_some() { 1 } else { u64::from(arguments.seeds) };
-    let mut progress = Progress::new(stage);
-    let result = tester.run_stage(stage, first..first + count, &mut |text| progress.show(text));
-    drop(progress);
-
-    let mut description = terminal::describe(&result);
+    let mut description = terminal::describe(&test.name(), &result);
     terminal::print(&description);
-    if result.run.violated().is_some() || arguments.seed.is_some() {
-        let seed = result.seed;
-        let path = arguments.reports.join(format!("{}-{seed}.html", stage.name()));
-        // A process may have kept something from the earlier seeds.
-        let from = if result.run.violated() == Some(Rule::Determinism) { first } else { seed };
-        let replay = arguments.replay_command(stage, from, seed);
-        let title = format!("Stage {}, seed {seed}", stage.name());
-        write(&path, &render(&title, &replay, &result.run))?;
-        let links = format!("  Report: {}\n  Replay: {replay}\n", path.display());
+    let is_single_run = arguments.seed.is_some() || matches!(test, Test::Script(..));
+    if result.run.violated().is_some() || is_single_run {
+        let links = write_report(test, &result, arguments, render)?;
         terminal::print(&links);
         description += &links;
     }
@@ -82,6 +101,36 @@ fn grade_stage(stage: Stage, arguments: &TestArguments, render: Render) -> anyho
         Some(violation) => Outcome::Failed { elapsed, violation, description },
         None => Outcome::Passed { elapsed, description },
     })
+}
+
+/// Writes the page of a run, and the script of a seed. Returns the lines that point to them.
+fn write_report(
+    test: &Test,
+    result: &StageResult,
+    arguments: &TestArguments,
+    render: Render,
+) -> anyhow::Result<String> {
+    let name = test.name();
+    let (stem, title, replay) = match test {
+        Test::Script(path, _) => {
+            (name.clone(), format!("Script {name}"), arguments.script_command(path))
+        }
+        Test::Stage(stage) => {
+            let seed = result.seed.expect("the run of a stage has a seed");
+            let script = arguments.reports.join(format!("{name}-{seed}.txt"));
+            write(&script, &result.run.plan.to_string())?;
+            // A process may have kept something from the earlier seeds.
+            let replay = if result.run.violated() == Some(Rule::Determinism) {
+                arguments.seeds_command(*stage, seed)
+            } else {
+                arguments.script_command(&script)
+            };
+            (format!("{name}-{seed}"), format!("Stage {name}, seed {seed}"), replay)
+        }
+    };
+    let path = arguments.reports.join(format!("{stem}.html"));
+    write(&path, &render(&title, &replay, &result.run))?;
+    Ok(format!("  Report: {}\n  Replay: {replay}\n", path.display()))
 }
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {

@@ -1,8 +1,8 @@
-//! The results as JUnit XML, with one test case for each stage.
+//! The results as JUnit XML, with one test case for each stage or script.
 
 use std::time::Duration;
 
-use tenure_raft_tester::{Stage, Violation};
+use tenure_raft_tester::Violation;
 
 use crate::terminal::printable;
 
@@ -22,7 +22,7 @@ pub(crate) enum Outcome {
     },
 }
 
-pub(crate) fn document(outcomes: &[(Stage, Outcome)]) -> String {
+pub(crate) fn document(outcomes: &[(String, Outcome)]) -> String {
     let count = |is_counted: fn(&Outcome) -> bool| {
         outcomes.iter().filter(|(_, outcome)| is_counted(outcome)).count()
     };
@@ -38,7 +38,7 @@ pub(crate) fn document(outcomes: &[(Stage, Outcome)]) -> String {
     )
 }
 
-fn test_case((stage, outcome): &(Stage, Outcome)) -> String {
+fn test_case((name, outcome): &(String, Outcome)) -> String {
     let escape = |text: &str| quick_xml::escape::escape(printable(text)).into_owned();
     let (elapsed, content) = match outcome {
         Outcome::Unfinished => {
@@ -59,7 +59,7 @@ fn test_case((stage, outcome): &(Stage, Outcome)) -> String {
     };
     format!(
         "    <testcase classname=\"raft\" name=\"{}\" time=\"{:.3}\">{content}</testcase>\n",
-        stage.name(),
+        escape(name),
         elapsed.as_secs_f64()
     )
 }

@@ -9,6 +9,7 @@
 mod arguments;
 mod process;
 mod processes;
+mod result;
 
 mod grade;
 mod junit;

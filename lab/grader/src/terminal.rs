@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tenure_raft_tester::protocol::quote;
 use tenure_raft_tester::{EventKind, Rule, Stage, Trace, Violation};
 
-use crate::stage::{StageResult, Totals};
+use crate::result::{StageResult, Totals};
 
 /// The maximum number of events in the description of a failure, besides earlier faults.
 const MAX_EVENTS: usize = 30;
@@ -62,15 +62,14 @@ pub(crate) fn printable(text: &str) -> String {
     text.replace(is_unsafe, "\u{fffd}")
 }
 
-/// Describes the result of a stage.
-pub(crate) fn describe(result: &StageResult) -> String {
-    let StageResult { stage, seed, run, totals, elapsed, .. } = result;
+/// Describes the result of a stage or a script.
+pub(crate) fn describe(name: &str, result: &StageResult) -> String {
+    let StageResult { seed, run, totals, elapsed, .. } = result;
     let Totals { passed, inconclusive, simulated } = totals;
-    let name = stage.name();
     let Some(violation) = &run.trace.violation else {
         let mut parts = vec![format!(
             "{name:<12} passed {}: {:.0} s of simulated time in {:.1} s",
-            count(*passed, "seed"),
+            count(*passed, if seed.is_some() { "seed" } else { "run" }),
             simulated.as_secs_f64(),
             elapsed.as_secs_f64()
         )];
@@ -84,16 +83,17 @@ pub(crate) fn describe(result: &StageResult) -> String {
         return parts.join("; ");
     };
     let Violation { at_ms, rule, cause } = violation;
+    let origin = seed.map(|seed| format!(" with seed {seed}")).unwrap_or_default();
     let faults = run.plan.faults();
     let shrunk = (faults < result.original_faults)
         .then(|| format!(", shrunk from {}", result.original_faults));
     let mut lines = vec![
-        format!("{name:<12} FAILED with seed {seed}: {}\n", rule.name()),
+        format!("{name:<12} FAILED{origin}: {}\n", rule.name()),
         format!("  At {at_ms} ms, {cause}."),
         format!("  The rule: {}\n", rule.statement()),
         format!(
-            "  The run has {} nodes and {}{}.",
-            run.plan.nodes,
+            "  The run has {} and {}{}.",
+            count(run.plan.nodes, "node"),
             count(faults, "fault"),
             shrunk.unwrap_or_default()
         ),

@@ -22,6 +22,7 @@ pub mod protocol;
 mod random;
 mod rule;
 mod script;
+mod stage;
 mod trace;
 
 mod checkers;
@@ -29,13 +30,14 @@ mod cluster;
 mod search;
 
 pub use cluster::play;
-pub use plan::{Disk, Ending, Plan};
+pub use plan::{Disk, Ending, MAX_NODES, Plan};
 pub use program::{Program, ProgramError};
 pub use protocol::NodeId;
 pub use random::Random;
 pub use rule::{Rule, Violation};
 pub use script::{Action, Link, LinkFault, Links, Operation, Step, parse_script};
-pub use search::{Case, Run, Stage, compare_runs, shrink};
+pub use search::{Case, Run, compare_runs, shrink};
+pub use stage::Stage;
 pub use trace::{
     Entry, Event, EventKind, Exchange, Health, Message, NodeState, Request, StateChange, Trace,
 };

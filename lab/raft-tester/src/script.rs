@@ -33,6 +33,8 @@ pub enum Action {
     Resume(NodeId),
     /// Advances a node's clock by its longest election timeout.
     Timeout(NodeId),
+    /// Repeats `Timeout` until the node leads. The later steps of the script wait for that.
+    Elect(NodeId),
     /// Gives links a fault, until they are healed.
     Break(LinkFault, Links),
     /// Ends all faults of these links.
@@ -49,9 +51,11 @@ pub enum Action {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operation {
     /// Writes a value that no other request writes.
-    Put,
+    Write,
+    /// Writes 0, which a program may mistake for the absence of a value.
+    WriteZero,
     /// Reads the value.
-    Get,
+    Read,
     /// Compares and sets. Most expect the value that a client saw last.
     Cas,
 }
@@ -128,6 +132,43 @@ impl Action {
         )
     }
 
+    /// Returns the action in words.
+    pub fn describe(&self) -> String {
+        match self {
+            Action::Crash(node) => format!("{node} crashes"),
+            Action::Interrupt(node, _) => format!("{node} will crash during its next store"),
+            Action::Start(node) => format!("{node} restarts"),
+            Action::Pause(node) => format!("{node} is paused"),
+            Action::Resume(node) => format!("{node} resumes"),
+            Action::Timeout(node) => format!("{node}'s timer expires early"),
+            Action::Elect(node) => format!("{node}'s timer expires early until it leads"),
+            Action::Break(fault, links) => {
+                let verb = match fault {
+                    LinkFault::Cut => "drops all",
+                    LinkFault::Lose => "drops half of the",
+                    LinkFault::Delay => "delays",
+                    LinkFault::Double => "duplicates",
+                    LinkFault::Reorder => "delays some",
+                };
+                format!("the network {verb} messages {}", links.describe())
+            }
+            Action::Heal(links) => format!("the network heals {}", links.describe()),
+            Action::Drop((from, to), _) => format!("a message from {from} to {to} is dropped"),
+            Action::Hold((from, to), _, ms) => {
+                format!("a message from {from} to {to} is delayed by {ms} ms")
+            }
+            Action::Request(node, operation, key) => {
+                let verb = match operation {
+                    Operation::Write => "write",
+                    Operation::WriteZero => "write 0 to",
+                    Operation::Read => "read",
+                    Operation::Cas => "compare and set",
+                };
+                format!("a client asks {node} to {verb} the key {key}")
+            }
+        }
+    }
+
     /// Parses a verb and its arguments, for a cluster of `nodes` nodes. The error is a reason that
     /// can be shown to the user.
     pub fn parse(text: &str, nodes: usize) -> Result<Action, String> {
@@ -155,6 +196,7 @@ impl Action {
             ["pause", name] => Action::Pause(node(name)?),
             ["resume", name] => Action::Resume(node(name)?),
             ["timeout", name] => Action::Timeout(node(name)?),
+            ["elect", name] => Action::Elect(node(name)?),
             ["mute", name] => Action::Break(LinkFault::Cut, Links::From(node(name)?)),
             ["deafen", name] => Action::Break(LinkFault::Cut, Links::To(node(name)?)),
             ["split", ref side @ ..] => {
@@ -170,8 +212,16 @@ impl Action {
             ["drop" | "hold", _, "0", ..] => return Err("messages count from 1".to_owned()),
             ["drop", word, nth] => Action::Drop(link(word)?, number(nth)?),
             ["hold", word, nth, ms] => Action::Hold(link(word)?, number(nth)?, number(ms)? as u64),
-            ["put", name, word] => Action::Request(node(name)?, Operation::Put, key(word)?),
-            ["get", name, word] => Action::Request(node(name)?, Operation::Get, key(word)?),
+            ["write", name, word, "0"] => {
+                Action::Request(node(name)?, Operation::WriteZero, key(word)?)
+            }
+            // The laboratory's buttons use etcd's verbs for all engines.
+            ["write" | "put", name, word] => {
+                Action::Request(node(name)?, Operation::Write, key(word)?)
+            }
+            ["read" | "get", name, word] => {
+                Action::Request(node(name)?, Operation::Read, key(word)?)
+            }
             ["cas", name, word] => Action::Request(node(name)?, Operation::Cas, key(word)?),
             _ => return Err("unknown verb, or wrong number of arguments".to_owned()),
         })
@@ -217,6 +267,7 @@ impl fmt::Display for Action {
             Action::Pause(node) => write!(f, "pause {node}"),
             Action::Resume(node) => write!(f, "resume {node}"),
             Action::Timeout(node) => write!(f, "timeout {node}"),
+            Action::Elect(node) => write!(f, "elect {node}"),
             Action::Break(LinkFault::Cut, Links::From(node)) => write!(f, "mute {node}"),
             Action::Break(LinkFault::Cut, Links::To(node)) => write!(f, "deafen {node}"),
             Action::Break(LinkFault::Cut, Links::Around(side)) if side.len() != 1 => {
@@ -226,6 +277,7 @@ impl fmt::Display for Action {
             Action::Heal(links) => write!(f, "heal{}", arguments(links)),
             Action::Drop((from, to), nth) => write!(f, "drop {from}>{to} {nth}"),
             Action::Hold((from, to), nth, ms) => write!(f, "hold {from}>{to} {nth} {ms}"),
+            Action::Request(node, Operation::WriteZero, key) => write!(f, "write {node} {key} 0"),
             Action::Request(node, operation, key) => write!(f, "{} {node} {key}", verb(operation)),
         }
     }

@@ -1,7 +1,7 @@
 //! The record of a run, from which any moment of it can be drawn. Times are in milliseconds.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use serde_json::Value;
 
@@ -61,7 +61,7 @@ pub struct StateChange {
     /// The time at which the node asked for its next tick, and the time of that tick.
     pub timer_ms: Option<(u64, u64)>,
     /// The state that the node reported last.
-    pub state: Rc<NodeState>,
+    pub state: Arc<NodeState>,
 }
 
 /// The variables of the paper's figure 2, as a node has reported them.
@@ -78,13 +78,13 @@ pub struct NodeState {
     /// The index of the last applied entry; the commit index if no state machine is reported.
     pub last_applied: u64,
     /// The content of the state machine, as JSON with sorted keys, if the node reports it.
-    pub state_machine: Option<Rc<str>>,
+    pub state_machine: Option<Arc<str>>,
     /// The index of the last compacted entry; 0 for none.
     pub snapshot_index: u64,
     /// The term of the last compacted entry, if the node reports it.
     pub snapshot_term: Option<u64>,
     /// The entries after `snapshot_index`.
-    pub log: Rc<Vec<Entry>>,
+    pub log: Arc<Vec<Entry>>,
     /// A leader's nextIndex for each follower.
     pub next_index: BTreeMap<NodeId, u64>,
     /// A leader's matchIndex for each follower.
@@ -97,7 +97,7 @@ pub struct Entry {
     /// The term in which the entry was created.
     pub term: u64,
     /// The command, as JSON with sorted keys.
-    pub command: Rc<str>,
+    pub command: Arc<str>,
 }
 
 impl NodeState {
@@ -162,7 +162,7 @@ impl NodeState {
             state_machine: report.state_machine.map(canonical),
             snapshot_index,
             snapshot_term: report.snapshot_term.filter(|_| snapshot_index > 0),
-            log: if is_same_log { Rc::clone(&self.log) } else { Rc::new(log) },
+            log: if is_same_log { Arc::clone(&self.log) } else { Arc::new(log) },
             next_index: report.next_index.filter(|_| is_leader).unwrap_or_default(),
             match_index: report.match_index.filter(|_| is_leader).unwrap_or_default(),
         })
@@ -170,7 +170,7 @@ impl NodeState {
 }
 
 /// Returns `value` as JSON in a form in which equal values have equal texts.
-fn canonical(mut value: Value) -> Rc<str> {
+fn canonical(mut value: Value) -> Arc<str> {
     value.sort_all_objects();
     restore_integers(&mut value);
     value.to_string().into()
@@ -209,7 +209,7 @@ pub struct Message {
     /// The client, if the message is a forwarded request.
     pub client: Option<String>,
     /// The body, which is JSON.
-    pub body: Rc<str>,
+    pub body: Arc<str>,
 }
 
 impl Message {

@@ -33,14 +33,17 @@ fn a_failure_is_reported_and_replayed() {
     let program = [TENURE, "lab", "node", "--mistake", "match-own-log"];
     let (status, text) = test(directory, "--seeds 1", &program);
     assert_eq!(status, Some(1), "{text}");
-    assert!(text.contains("Replay: tenure lab test --stage replication --seed 1 --"), "{text}");
+    let replay = "--script raft-reports/replication-1.txt";
+    assert!(text.contains(&format!("Replay: tenure lab test {replay} --")), "{text}");
     assert!(read("junit.xml").contains(r#"tests="5" failures="1" errors="0" skipped="3""#));
 
-    let report = read("raft-reports/replication-1.html");
-    test(directory, "--stage replication --seed 1 --reports again", &program);
-    assert!(report == read("again/replication-1.html"));
+    test(directory, "--stage replication --seeds 2 --jobs 2 --reports again", &program);
+    assert_eq!(read("raft-reports/replication-1.txt"), read("again/replication-1.txt"));
 
-    assert_eq!(test(directory, "--stage replication --seed 1", &program[..3]).0, Some(0));
+    let cause = text.lines().find(|line| line.starts_with("  At ")).unwrap();
+    assert!(test(directory, replay, &program).1.contains(cause));
+    assert_eq!(test(directory, replay, &program[..3]).0, Some(0));
+    assert_eq!(test(directory, "--script junit.xml", &program).0, Some(2));
     assert_eq!(test(directory, "--seed 1", &["./missing"]).0, Some(2));
 }
 

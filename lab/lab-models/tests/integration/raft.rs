@@ -2,7 +2,7 @@
 //! must be found. `bench/raft-tester` searches for all mistakes.
 
 use tenure_lab_models::raft::{Counterexample, PaperRaft, Switch};
-use tenure_raft_tester::{Case, Plan, Rule, Stage, compare_runs, parse_script, play, shrink};
+use tenure_raft_tester::{Case, Plan, Rule, Stage, compare_runs, play, shrink};
 
 fn violated(switches: &[Switch], plan: &Plan) -> Option<Rule> {
     play(&mut PaperRaft::new(switches), plan).violation.map(|violation| violation.rule)
@@ -42,9 +42,7 @@ fn the_correct_model_passes_and_each_run_replays_from_its_script() {
     for (stage, seed) in Stage::ALL.into_iter().flat_map(|stage| [(stage, 1), (stage, 2)]) {
         let run = Case::new(stage, seed, &[]).run(program);
         assert_eq!(run.trace.violation, None, "{stage:?} {seed}");
-        let script: Vec<String> = run.plan.steps.iter().map(ToString::to_string).collect();
-        let steps = parse_script(&script.join(","), run.plan.nodes).unwrap();
-        let replay = play(program, &Plan { steps, ..run.plan });
+        let replay = play(program, &run.plan.to_string().parse().unwrap());
         assert_eq!(compare_runs(&run.trace, &replay), None);
         assert_eq!(run.trace.events, replay.events);
     }

@@ -43,9 +43,7 @@ impl Report {
         let steps = run.plan.steps.iter().filter(|step| step.at_ms <= run.trace.length_ms);
         Report {
             replay: replay_command.to_owned(),
-            steps: steps
-                .map(|it| (it.at_ms, it.action.to_string(), it.action.is_fault()))
-                .collect(),
+            steps: steps.map(|it| (it.at_ms, it.action.describe(), it.action.is_fault())).collect(),
             omitted: omitted.len(),
             exchanges,
         }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use tenure_raft_tester::{
     self as tester, EventKind, NodeId, NodeState, StateChange, Trace, protocol,
@@ -88,7 +89,7 @@ struct StateConverter {
 
 #[derive(Default)]
 struct Log {
-    entries: Rc<Vec<tester::Entry>>,
+    entries: Arc<Vec<tester::Entry>>,
     terms: Rc<Vec<(u64, u64)>>,
     texts: Rc<Vec<String>>,
 }
@@ -100,7 +101,7 @@ impl StateConverter {
         let mut logs = self.logs.borrow_mut();
         let log = logs.entry(change.node).or_default();
         let mut bytes = 0;
-        if !Rc::ptr_eq(&log.entries, &node.log) {
+        if !Arc::ptr_eq(&log.entries, &node.log) {
             *log = Log::of(node);
             bytes = log.bytes();
         }
@@ -152,7 +153,7 @@ impl Log {
         terms.dedup_by_key(|(_, term)| *term);
         let labelled = &node.log[node.log.len().saturating_sub(MAX_LABELS)..];
         Log {
-            entries: Rc::clone(&node.log),
+            entries: Arc::clone(&node.log),
             terms: Rc::new(terms),
             texts: Rc::new(labelled.iter().map(|entry| json::label(&entry.command)).collect()),
         }

@@ -117,7 +117,8 @@ impl Call {
     }
 }
 
-/// All clients and their requests. Request `n`, counted from 1, has the `msg_id` and the value `n`.
+/// All clients and their requests. Request `n`, counted from 1, has the `msg_id` `n`, and writes
+/// `n` or 0.
 #[derive(Default)]
 pub(crate) struct Clients {
     calls: Vec<Call>,
@@ -142,10 +143,11 @@ impl Clients {
     ) -> (String, String, String) {
         let number = self.calls.len() as u64 + 1;
         let (command, text, mut body) = match operation {
-            Operation::Get => (Command::Read, format!("read {key}"), json!({ "type": "read" })),
-            Operation::Put => {
-                let body = json!({ "type": "write", "value": number });
-                (Command::Write(number), format!("write {key}={number}"), body)
+            Operation::Read => (Command::Read, format!("read {key}"), json!({ "type": "read" })),
+            Operation::Write | Operation::WriteZero => {
+                let value = if operation == Operation::Write { number } else { 0 };
+                let body = json!({ "type": "write", "value": value });
+                (Command::Write(value), format!("write {key}={value}"), body)
             }
             Operation::Cas => {
                 let mut earlier = self.calls.iter().rev().filter(|call| call.key == key);
@@ -239,14 +241,16 @@ impl Clients {
             call.expect("each operation is a call")
         };
         let stuck = call(&violation.stuck);
-        let writer = stuck.observed().and_then(|value| {
-            self.calls.iter().filter(|call| call.key == key).find(|call| {
-                matches!(call.command, Command::Write(to) | Command::Cas { to, .. } if to == value)
-            })
-        });
         let has_failed = |call: &&Call| {
             !matches!(call.outcome, None | Some(Outcome::Done | Outcome::Unknown(_)))
         };
+        let is_writer = |call: &&Call| match call.command {
+            Command::Write(to) | Command::Cas { to, .. } => {
+                call.key == key && stuck.observed() == Some(to)
+            }
+            Command::Read => false,
+        };
+        let writer = self.calls.iter().filter(is_writer).min_by_key(has_failed);
         let latest = violation.longest.iter().rev().map(call).find(|it| it.observed().is_some());
         let conflict = match writer.filter(has_failed).or(latest) {
             Some(other) if writer.is_some() || stuck.observed().is_none() => other.describe(),

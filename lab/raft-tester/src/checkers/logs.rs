@@ -4,7 +4,7 @@
 //! indexes. A disk's content is opaque, so durability is checked on the log after a restart.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::Transition;
 use crate::protocol::{NodeId, Role, quote_difference};
@@ -25,7 +25,7 @@ pub(crate) struct Logs {
 
 struct Created {
     node: NodeId,
-    command: Rc<str>,
+    command: Arc<str>,
     previous_term: Option<u64>,
 }
 
@@ -55,7 +55,7 @@ impl Logs {
             );
             return findings.push((Rule::Protocol, cause));
         }
-        let has_log_changed = !Rc::ptr_eq(&before.log, &after.log);
+        let has_log_changed = !Arc::ptr_eq(&before.log, &after.log);
         if has_log_changed {
             self.record_losses(change);
             findings.extend(check_append_only(change));
@@ -93,7 +93,7 @@ impl Logs {
         let node = change.node;
         let mut previous_term = change.after.snapshot_term;
         for (index, Entry { term, command }) in change.after.entries() {
-            let created = || Created { node, command: Rc::clone(command), previous_term };
+            let created = || Created { node, command: Arc::clone(command), previous_term };
             let first = self.created.entry((index, *term)).or_insert_with(created);
             let place = if first.node == node { "earlier on" } else { "on" };
             if first.command != *command {

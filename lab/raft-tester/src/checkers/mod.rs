@@ -5,7 +5,7 @@ mod elections;
 mod logs;
 mod state_machines;
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 pub(crate) use clients::Clients;
 pub(crate) use elections::Elections;
@@ -24,7 +24,7 @@ pub(crate) struct Transition<'a> {
     /// Whether the node has restarted between the two states.
     pub(crate) is_restart: bool,
     /// The latest states of all nodes, including `after` and those of nodes that are down.
-    pub(crate) states: &'a [Rc<NodeState>],
+    pub(crate) states: &'a [Arc<NodeState>],
 }
 
 impl Transition<'_> {

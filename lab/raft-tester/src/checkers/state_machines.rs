@@ -4,7 +4,7 @@
 //! again usually changes nothing. This check notices it as soon as a node loads that snapshot.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::Transition;
 use crate::protocol::{NodeId, quote_difference};
@@ -17,7 +17,7 @@ pub(crate) struct StateMachines(BTreeMap<u64, Report>);
 struct Report {
     node: NodeId,
     at_ms: u64,
-    content: Rc<str>,
+    content: Arc<str>,
 }
 
 impl StateMachines {

@@ -2,17 +2,24 @@
 
 use super::{Cluster, CrashPoint};
 use crate::protocol::NodeId;
-use crate::rule::Violation;
+use crate::rule::{Rule, Violation};
 use crate::script::{Action, Link, LinkFault, Links, Step};
 use crate::trace::{EventKind, Health};
+
+/// The number of timeouts after which [`Action::Elect`] fails.
+const ELECTION_ATTEMPTS: usize = 40;
 
 impl Cluster<'_> {
     /// Executes `action` now. An action that does not fit the node's health has no effect.
     pub(crate) fn apply(&mut self, action: Action) -> Result<(), Violation> {
-        self.trace.steps.push(Step { at_ms: self.now_ms, action: action.clone() });
+        // An election is recorded as its timeouts.
+        if !matches!(action, Action::Elect(_)) {
+            self.trace.steps.push(Step { at_ms: self.now_ms, action: action.clone() });
+        }
+        let text = action.describe();
         match action {
             Action::Crash(node) if self.health(node) != Health::Down => {
-                self.crash(node, format!("{node} crashes"));
+                self.crash(node, text);
             }
             Action::Interrupt(node, lines) => {
                 let point = lines.map_or(CrashPoint::BeforeLastChange, CrashPoint::AfterLines);
@@ -21,13 +28,14 @@ impl Cluster<'_> {
             Action::Start(node) if self.health(node) == Health::Down => self.start(node)?,
             Action::Pause(node) if self.health(node) == Health::Up => {
                 self.set_health(node, Health::Paused);
-                self.record_event(Some(node), EventKind::Fault, format!("{node} is paused"));
+                self.record_event(Some(node), EventKind::Fault, text);
             }
             Action::Resume(node) if self.health(node) == Health::Paused => self.resume(node)?,
             Action::Crash(_) | Action::Start(_) | Action::Pause(_) | Action::Resume(_) => {}
             Action::Timeout(node) => self.advance_clock(node),
-            Action::Break(fault, links) => self.break_links(fault, &links),
-            Action::Heal(links) => self.heal_links(&links),
+            Action::Elect(node) => self.elect(node)?,
+            Action::Break(fault, links) => self.break_links(fault, &links, text),
+            Action::Heal(links) => self.heal_links(&links, text),
             Action::Drop(link, nth) => {
                 let kind = self.network.drop_message(link, nth, self.now_ms);
                 self.record_message_fault(kind, link, "dropped");
@@ -67,6 +75,22 @@ impl Cluster<'_> {
         held.iter().try_for_each(|(source, body)| self.deliver(node, source, body))
     }
 
+    fn elect(&mut self, node: NodeId) -> Result<(), Violation> {
+        let leads = |it: &Self| it.leader() == Some(node);
+        if leads(self) {
+            return Ok(());
+        }
+        for _ in 0..ELECTION_ATTEMPTS {
+            self.apply(Action::Timeout(node))?;
+            // This is enough for the round trips of a pre-vote and a vote.
+            if self.run_until(self.now_ms + self.capabilities.timeout_ms() / 4, leads)? {
+                return Ok(());
+            }
+        }
+        let cause = format!("the script elects {node}, but it has lost {ELECTION_ATTEMPTS} times");
+        Err(self.violation(Rule::Liveness, cause))
+    }
+
     fn advance_clock(&mut self, node: NodeId) {
         let jump_ms = self.capabilities.timeout_ms();
         let machine = &mut self.machines[node.0];
@@ -78,7 +102,7 @@ impl Cluster<'_> {
         self.record_event(Some(node), EventKind::Fault, text);
     }
 
-    fn break_links(&mut self, fault: LinkFault, links: &Links) {
+    fn break_links(&mut self, fault: LinkFault, links: &Links, text: String) {
         for from in self.nodes() {
             for link in self.nodes().map(|to| (from, to)).filter(|link| links.contains(*link)) {
                 if self.network.faults.insert((link, fault)) && fault == LinkFault::Cut {
@@ -86,25 +110,16 @@ impl Cluster<'_> {
                 }
             }
         }
-        let verb = match fault {
-            LinkFault::Cut => "drops all",
-            LinkFault::Lose => "drops half of the",
-            LinkFault::Delay => "delays",
-            LinkFault::Double => "duplicates",
-            LinkFault::Reorder => "delays some",
-        };
-        let text = format!("the network {verb} messages {}", links.describe());
         self.record_event(None, EventKind::Fault, text);
     }
 
-    fn heal_links(&mut self, links: &Links) {
+    fn heal_links(&mut self, links: &Links, text: String) {
         let healed: Vec<_> =
             self.network.faults.extract_if(.., |it| links.contains(it.0)).collect();
         for (link, _) in healed.iter().filter(|(_, fault)| *fault == LinkFault::Cut) {
             self.trace.links.push((self.now_ms, *link, false));
         }
         if !healed.is_empty() {
-            let text = format!("the network heals {}", links.describe());
             self.record_event(None, EventKind::Repair, text);
         }
     }

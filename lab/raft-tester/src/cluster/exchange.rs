@@ -1,7 +1,7 @@
 //! One step of a node: sends an input, reads the output within limits, and carries it out.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -269,7 +269,7 @@ impl Cluster<'_> {
         };
         machine.has_reported = true;
         self.output_bytes += state.log.len() * size_of::<Entry>();
-        let before = std::mem::replace(&mut self.states[node.0], Rc::new(state));
+        let before = std::mem::replace(&mut self.states[node.0], Arc::new(state));
         let states = &self.states;
         let change =
             Transition { at_ms, node, before: &before, after: &states[node.0], is_restart, states };

@@ -6,29 +6,22 @@ mod narration;
 mod network;
 mod recovery;
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::checkers::{Clients, Elections, Logs, StateMachines};
-use crate::plan::{Disk, Ending, Plan};
+use crate::plan::{Disk, Plan};
 use crate::program::Program;
 use crate::protocol::{Capabilities, NodeId, Role, TESTER};
 use crate::rule::{Finding, Rule, Violation};
-use crate::script::Step;
+use crate::script::{Action, Step};
+use crate::stage::Stage;
 use crate::trace::{Event, EventKind, Health, NodeState, StateChange, Trace};
 use network::Network;
 
 /// Plays `plan` until it ends or violates a rule. A deterministic program always gives the same
 /// trace for the same plan.
 pub fn play(program: &mut dyn Program, plan: &Plan) -> Trace {
-    let mut steps: Vec<&Step> = plan.steps.iter().filter(|it| it.at_ms <= plan.length_ms).collect();
-    steps.sort_by_key(|step| step.at_ms);
-    Cluster::run(program, plan, |cluster| {
-        for step in steps {
-            cluster.run_until(step.at_ms, |_| false)?;
-            cluster.apply(step.action.clone())?;
-        }
-        cluster.run_until(plan.length_ms, |_| false).map(drop)
-    })
+    Cluster::run(program, plan, |cluster| cluster.follow_script())
 }
 
 /// The environment of one node.
@@ -70,7 +63,7 @@ pub(crate) struct Cluster<'a> {
     stderr_bytes: usize,
     pub(crate) now_ms: u64,
     pub(crate) capabilities: Capabilities,
-    pub(crate) states: Vec<Rc<NodeState>>,
+    pub(crate) states: Vec<Arc<NodeState>>,
     pub(crate) network: Network,
     pub(crate) trace: Trace,
 }
@@ -99,7 +92,7 @@ impl Cluster<'_> {
             stderr_bytes: 0,
             now_ms: 0,
             capabilities: Capabilities::default(),
-            states: (0..plan.nodes).map(|_| Rc::default()).collect(),
+            states: (0..plan.nodes).map(|_| Arc::default()).collect(),
             network: Network::new(plan.seed),
             trace: Trace::default(),
         };
@@ -119,17 +112,38 @@ impl Cluster<'_> {
         }
     }
 
+    /// Executes the plan's steps, and waits for the end of its script.
+    pub(crate) fn follow_script(&mut self) -> Result<(), Violation> {
+        let plan = self.plan;
+        let timeout_ms = self.capabilities.timeout_ms();
+        let scaled = |ms: u64| ms * timeout_ms / plan.election_timeout_ms.unwrap_or(timeout_ms);
+        let mut steps: Vec<&Step> =
+            plan.steps.iter().filter(|it| it.at_ms <= plan.length_ms).collect();
+        steps.sort_by_key(|step| step.at_ms);
+        let mut waited_ms = 0;
+        for step in steps {
+            self.run_until(scaled(step.at_ms) + waited_ms, |_| false)?;
+            self.apply(match step.action {
+                Action::Hold(link, nth, ms) => Action::Hold(link, nth, scaled(ms)),
+                ref action => action.clone(),
+            })?;
+            waited_ms = self.now_ms - scaled(step.at_ms);
+        }
+        self.run_until(scaled(plan.length_ms) + waited_ms, |_| false).map(drop)
+    }
+
     fn exemptions(&self) -> Vec<&'static str> {
         let states = || self.trace.states.iter().map(|change| &change.state);
-        let lacks_matches = states().all(|state| state.match_index.is_empty());
+        let lacks_matches =
+            self.plan.nodes > 1 && states().all(|state| state.match_index.is_empty());
         let lacks_machines = states().all(|state| state.state_machine.is_none());
         let exemptions = [
             ("declares ordered_links", self.capabilities.ordered_links),
             ("declares steady_clock", self.capabilities.steady_clock),
             ("reports no state", !self.has_states()),
             ("reports no voted_for", states().all(|state| state.voted_for.is_none())),
-            ("reports no match_index", lacks_matches && self.plan.ending >= Ending::Serve),
-            ("reports no state_machine", lacks_machines && self.plan.ending >= Ending::Compact),
+            ("reports no match_index", lacks_matches && self.plan.stage >= Stage::Replication),
+            ("reports no state_machine", lacks_machines && self.plan.stage >= Stage::Snapshots),
         ];
         exemptions.into_iter().filter_map(|(text, applies)| applies.then_some(text)).collect()
     }
@@ -229,7 +243,7 @@ impl Cluster<'_> {
 
     fn record_state(&mut self, node: NodeId) {
         let Machine { health, timer_ms, .. } = self.machines[node.0];
-        let state = Rc::clone(&self.states[node.0]);
+        let state = Arc::clone(&self.states[node.0]);
         self.trace.states.push(StateChange { at_ms: self.now_ms, node, health, timer_ms, state });
     }
 }

@@ -6,6 +6,7 @@ use crate::plan::Ending;
 use crate::protocol::{NodeId, Role};
 use crate::rule::{Rule, Violation};
 use crate::script::{Action, Links, Operation};
+use crate::stage::Stage;
 use crate::trace::Health;
 
 /// The time for each kind of progress, in election timeouts. A leader that decrements nextIndex
@@ -21,7 +22,7 @@ impl Cluster<'_> {
         if self.plan.ending == Ending::Stop {
             return Ok(());
         }
-        if self.plan.ending == Ending::Elect && !self.has_states() {
+        if self.plan.stage == Stage::Election && !self.has_states() {
             let cause = "n1 has sent no idle with a state, without which no leader can be seen";
             return Err(self.violation(Rule::Protocol, cause.to_owned()));
         }
@@ -34,15 +35,15 @@ impl Cluster<'_> {
             self.revive(self.plan.nodes)?;
         }
         self.await_progress()?;
-        if self.plan.ending == Ending::Compact {
+        if self.plan.stage == Stage::Snapshots {
             self.await_compaction()?;
         }
-        if self.plan.ending == Ending::ServeCas {
+        if self.plan.stage >= Stage::KeyValue {
             // Of three in a row, two match and one does not.
             (0..3).try_for_each(|_| self.await_response(Operation::Cas, PROBE_KEY))?;
         }
         for key in self.clients.keys() {
-            self.await_response(Operation::Get, key)?;
+            self.await_response(Operation::Read, key)?;
         }
         if self.has_states() {
             self.await_catch_up()?;
@@ -72,8 +73,8 @@ impl Cluster<'_> {
                 self.stalled(&format!("there is no leader whom all follow: {}", self.roles()))
             );
         }
-        if self.plan.ending >= Ending::Serve {
-            self.await_response(Operation::Put, PROBE_KEY)?;
+        if self.plan.stage >= Stage::Replication {
+            self.await_response(Operation::Write, PROBE_KEY)?;
         }
         Ok(())
     }
@@ -137,7 +138,7 @@ impl Cluster<'_> {
 
     fn await_catch_up(&mut self) -> Result<(), Violation> {
         let target = self.states.iter().map(|state| state.commit_index).max().unwrap_or(0);
-        if target == 0 && self.plan.ending >= Ending::Serve {
+        if target == 0 && self.plan.stage >= Stage::Replication {
             let cause = "a write has succeeded, but no node's state has a commit_index above 0";
             return Err(self.violation(Rule::Protocol, cause.to_owned()));
         }
@@ -155,8 +156,8 @@ impl Cluster<'_> {
             })?;
             // A new leader learns the commit index only by committing an entry (paper §5.4.2).
             let is_new_term = std::mem::replace(&mut term, self.accepted_term()) != term;
-            if is_new_term && behind(self).is_some() && self.plan.ending >= Ending::Serve {
-                self.await_response(Operation::Put, PROBE_KEY)?;
+            if is_new_term && behind(self).is_some() && self.plan.stage >= Stage::Replication {
+                self.await_response(Operation::Write, PROBE_KEY)?;
             }
         }
         Ok(())

@@ -1,18 +1,17 @@
 //! A test case: the cluster and the attacks that a stage and a seed determine.
 
 use super::nemesis::{self, Attack};
-use super::stage::Stage;
 use crate::cluster::Cluster;
 use crate::plan::{Ending, Plan};
 use crate::program::Program;
 use crate::random::Random;
-use crate::rule::Rule;
+use crate::rule::{Rule, Violation};
+use crate::stage::Stage;
 use crate::trace::Trace;
 
 /// A cluster, and a list of attacks that choose their times and targets during the run.
 #[derive(Clone, Debug)]
 pub struct Case {
-    stage: Stage,
     /// The parameters of the run, without steps.
     pub(super) plan: Plan,
     pub(super) attacks: Vec<Attack>,
@@ -27,6 +26,27 @@ pub struct Run {
 }
 
 impl Run {
+    /// Plays a script. The run's plan has the steps as they were executed, at their actual times.
+    pub fn of_script(program: &mut dyn Program, plan: &Plan) -> Run {
+        Run::record(program, plan, |cluster| cluster.follow_script())
+    }
+
+    fn record(
+        program: &mut dyn Program,
+        plan: &Plan,
+        script: impl FnOnce(&mut Cluster<'_>) -> Result<(), Violation>,
+    ) -> Run {
+        let mut executed = Plan { election_timeout_ms: None, ..plan.clone() };
+        let trace = Cluster::run(program, plan, |cluster| {
+            let result = script(cluster);
+            executed.steps.clone_from(&cluster.trace.steps);
+            // A violation happens within a millisecond, which the script must include.
+            executed.length_ms = cluster.now_ms + u64::from(result.is_err());
+            result
+        });
+        Run { plan: executed, trace }
+    }
+
     /// Returns the rule that the run violates, if any.
     pub fn violated(&self) -> Option<Rule> {
         self.trace.violation.as_ref().map(|violation| violation.rule)
@@ -43,16 +63,19 @@ impl Case {
             stage == Stage::Snapshots || (stage == Stage::KeyValue && random.one_in(2));
         let plan = Plan {
             snapshot_entries: has_snapshots.then(|| 2 + random.below(4)),
-            ending: match stage {
-                Stage::Election => Ending::Elect,
-                Stage::Snapshots => Ending::Compact,
-                Stage::Replication | Stage::Persistence => Ending::Serve,
-                Stage::KeyValue => Ending::ServeCas,
-            },
+            stage,
+            ending: Ending::Recover,
             ignored: ignored.to_vec(),
             ..Plan::new(nodes, seed, 0)
         };
-        Case { stage, plan, attacks: nemesis::draw(stage, &mut random) }
+        Case { plan, attacks: nemesis::draw(stage, &mut random) }
+    }
+
+    /// Returns the same case with this number of nodes, which must be at least 1.
+    pub fn with_nodes(mut self, nodes: usize) -> Case {
+        assert!(nodes > 0, "a cluster has a node");
+        self.plan.nodes = nodes;
+        self
     }
 
     /// Runs the case. The returned plan has the steps that the attacks took.
@@ -63,15 +86,10 @@ impl Case {
     /// Runs the case, and removes the attacks that come after a violation.
     pub(super) fn run_and_trim(&mut self, program: &mut dyn Program) -> Run {
         let mut attacks = self.attacks.iter();
-        let mut plan = self.plan.clone();
-        let trace = Cluster::run(program, &self.plan, |cluster| {
-            let result = attacks.try_for_each(|attack| attack.run(cluster, self.stage));
-            plan.steps.clone_from(&cluster.trace.steps);
-            // A violation happens within a millisecond, which the script must include.
-            plan.length_ms = cluster.now_ms + u64::from(result.is_err());
-            result
+        let run = Run::record(program, &self.plan, |cluster| {
+            attacks.try_for_each(|attack| attack.run(cluster, self.plan.stage))
         });
         self.attacks.truncate(self.attacks.len() - attacks.len());
-        Run { plan, trace }
+        run
     }
 }

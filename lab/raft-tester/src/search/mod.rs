@@ -4,9 +4,7 @@ mod case;
 mod determinism;
 mod nemesis;
 mod shrink;
-mod stage;
 
 pub use case::{Case, Run};
 pub use determinism::compare_runs;
 pub use shrink::shrink;
-pub use stage::Stage;

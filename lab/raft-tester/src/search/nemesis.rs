@@ -4,12 +4,12 @@
 //! strikes when they change: at a new leader, or at an entry that is half replicated. Each case has
 //! its own mix of attacks (A. Groce et al., *Swarm testing*, ISSTA 2012).
 
-use super::stage::Stage;
 use crate::cluster::Cluster;
 use crate::protocol::{NodeId, Role};
 use crate::random::Random;
 use crate::rule::Violation;
 use crate::script::{Action, Link, LinkFault, Links, Operation};
+use crate::stage::Stage;
 use crate::trace::Health;
 
 /// The minimum number of attacks in a case. The maximum is four times as large.
@@ -139,7 +139,7 @@ impl Nemesis<'_, '_> {
     fn come_back(&mut self) -> Result<(), Violation> {
         let leader = self.isolate_leader()?;
         for key in ['a', 'b'] {
-            self.cluster.apply(Action::Request(leader, Operation::Put, key))?;
+            self.cluster.apply(Action::Request(leader, Operation::Write, key))?;
         }
         // The entries have arrived by then, and the replies have not.
         self.sleep(self.timeout_ms / 16)?;
@@ -150,7 +150,7 @@ impl Nemesis<'_, '_> {
         self.await_successor(leader, true)?;
         self.cluster.apply(Action::Heal(Links::All))?;
         let successor = self.leader();
-        self.cluster.apply(Action::Request(successor, Operation::Put, 'a'))?;
+        self.cluster.apply(Action::Request(successor, Operation::Write, 'a'))?;
         self.sleep(self.timeout_ms / 4)?;
         self.time_out(leader)
     }
@@ -275,9 +275,9 @@ impl Nemesis<'_, '_> {
                 _ => self.target(),
             };
             let operation = match self.random.below(5) {
-                0 | 1 if self.stage == Stage::KeyValue => Operation::Get,
+                0 | 1 if self.stage == Stage::KeyValue => Operation::Read,
                 2 if self.stage == Stage::KeyValue => Operation::Cas,
-                _ => Operation::Put,
+                _ => Operation::Write,
             };
             // Concurrent reads need few keys to conflict. Final reads need many to see a loss.
             let keys = if self.stage == Stage::KeyValue { 2 } else { 6 };
@@ -297,12 +297,12 @@ impl Nemesis<'_, '_> {
         let leader = self.leader();
         let follower = self.other_than(leader);
         self.duplicate((follower, leader))?;
-        self.cluster.apply(Action::Request(follower, Operation::Put, 'a'))?;
+        self.cluster.apply(Action::Request(follower, Operation::Write, 'a'))?;
         self.sleep(self.timeout_ms / 3)?;
-        self.cluster.apply(Action::Request(leader, Operation::Put, 'a'))?;
+        self.cluster.apply(Action::Request(leader, Operation::Write, 'a'))?;
         self.sleep(self.timeout_ms)?;
         let reader = self.any_node();
-        self.cluster.apply(Action::Request(reader, Operation::Get, 'a'))
+        self.cluster.apply(Action::Request(reader, Operation::Read, 'a'))
     }
 
     /// Commits two compare-and-sets, and reads at a node that has restarted since. That shows a
@@ -312,7 +312,8 @@ impl Nemesis<'_, '_> {
         self.await_leader()?;
         let leader = self.leader();
         // The final write makes every node store its state once more.
-        let rounds = [(Operation::Get, 'b', 1), (Operation::Cas, 'b', 2), (Operation::Put, 'a', 1)];
+        let rounds =
+            [(Operation::Read, 'b', 1), (Operation::Cas, 'b', 2), (Operation::Write, 'a', 1)];
         for (operation, key, count) in rounds {
             for _ in 0..count {
                 self.cluster.apply(Action::Request(leader, operation, key))?;
@@ -324,7 +325,7 @@ impl Nemesis<'_, '_> {
         self.cluster.apply(Action::Start(node))?;
         self.time_out(node)?;
         self.sleep(self.timeout_ms / 4)?;
-        self.cluster.apply(Action::Request(node, Operation::Get, 'b'))
+        self.cluster.apply(Action::Request(node, Operation::Read, 'b'))
     }
 
     /// Reads at a deposed leader, which then receives a reply from before the read. That reply
@@ -338,7 +339,7 @@ impl Nemesis<'_, '_> {
         let follower = self.other_than(leader);
         let link = (follower, leader);
         self.duplicate(link)?;
-        self.cluster.apply(Action::Request(follower, Operation::Get, 'a'))?;
+        self.cluster.apply(Action::Request(follower, Operation::Read, 'a'))?;
         self.hold_newest(link, self.timeout_ms)?;
         self.cluster.apply(Action::Heal(Links::One(link)))?;
 
@@ -353,9 +354,9 @@ impl Nemesis<'_, '_> {
         self.cluster.apply(Action::Break(LinkFault::Cut, Links::Around(vec![leader])))?;
         self.await_successor(leader, true)?;
         let successor = self.leader();
-        self.cluster.apply(Action::Request(successor, Operation::Put, 'a'))?;
+        self.cluster.apply(Action::Request(successor, Operation::Write, 'a'))?;
         self.sleep(self.timeout_ms / 3)?;
-        self.cluster.apply(Action::Request(leader, Operation::Get, 'a'))?;
+        self.cluster.apply(Action::Request(leader, Operation::Read, 'a'))?;
         self.cluster.apply(Action::Heal(Links::One(link)))?;
         self.sleep(2 * self.timeout_ms)
     }

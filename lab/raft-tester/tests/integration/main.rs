@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use serde_json::{Value, json};
 use tenure_raft_tester::{
-    Ending, NodeId, Plan, Program, ProgramError, Rule, Trace, Violation, parse_script, play,
+    Ending, NodeId, Plan, Program, ProgramError, Rule, Stage, Trace, Violation, parse_script, play,
 };
 
 /// A program whose output is a function of its input line. The `init_ok` is added.
@@ -47,10 +47,12 @@ fn idle(wake: Option<u64>, state: &Value) -> String {
     line("lab", &json!({ "type": "idle", "wake": wake, "state": state }))
 }
 
-/// Plays a script on a single node.
-fn run(script: &str, ending: Ending, respond: impl FnMut(&Value) -> Vec<String>) -> Trace {
+/// Plays a script on a single node, and then the recovery phase of `stage`, if there is one.
+fn run(script: &str, stage: Option<Stage>, respond: impl FnMut(&Value) -> Vec<String>) -> Trace {
     let steps = parse_script(script, 1).unwrap();
-    let plan = Plan { steps, ending, snapshot_entries: Some(1), ..Plan::new(1, 1, 100) };
+    let ending = if stage.is_some() { Ending::Recover } else { Ending::Stop };
+    let stage = stage.unwrap_or(Stage::Replication);
+    let plan = Plan { stage, steps, ending, snapshot_entries: Some(1), ..Plan::new(1, 1, 100) };
     play(&mut Canned { respond, output: VecDeque::new() }, &plan)
 }
 
@@ -87,7 +89,7 @@ fn an_illegal_change_of_state_violates_its_rule() {
         let mut after = before.clone();
         after.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
         let mut lines = vec![idle(None, &after), idle(Some(1), &before)];
-        let trace = run("", Ending::Stop, |_| Vec::from_iter(lines.pop()));
+        let trace = run("", None, |_| Vec::from_iter(lines.pop()));
         assert_eq!(rule(trace), expected, "{change}");
     }
 }
@@ -105,7 +107,7 @@ fn compare_values(first: &Value, second: &Value) -> [Option<Violation>; 2] {
             idle(wake, &state)
         };
         let mut lines = vec![report(None, second), report(Some(1), first)];
-        run("", Ending::Stop, |_| Vec::from_iter(lines.pop())).violation
+        run("", None, |_| Vec::from_iter(lines.pop())).violation
     })
 }
 
@@ -150,25 +152,25 @@ fn server(write: Value, value: u64, state: Value) -> impl FnMut(&Value) -> Vec<S
 fn only_a_definite_error_promises_that_a_write_has_no_effect() {
     for (code, expected) in [(11, Some(Rule::Linearizability)), (13, None), (1000, None)] {
         let node = server(json!({ "type": "error", "code": code }), 1, Value::Null);
-        assert_eq!(rule(run("1 put n1 z, 2 get n1 z", Ending::Stop, node)), expected);
+        assert_eq!(rule(run("1 write n1 z, 2 read n1 z", None, node)), expected);
     }
 }
 
 #[test]
-fn each_ending_requires_its_progress() {
+fn each_stage_requires_its_progress() {
     let ok = json!({ "type": "write_ok" });
     let refusal = json!({ "type": "error", "code": 11 });
-    for (role, write, ending, expected) in [
-        ("candidate", &ok, Ending::Elect, Some(Rule::Liveness)),
-        ("leader", &refusal, Ending::Elect, None),
-        ("leader", &refusal, Ending::Serve, Some(Rule::Liveness)),
-        ("leader", &ok, Ending::Serve, None),
-        ("leader", &ok, Ending::ServeCas, Some(Rule::Liveness)),
-        ("leader", &ok, Ending::Compact, Some(Rule::LogCompaction)),
+    for (role, write, stage, expected) in [
+        ("candidate", &ok, Some(Stage::Election), Some(Rule::Liveness)),
+        ("leader", &refusal, Some(Stage::Election), None),
+        ("leader", &refusal, Some(Stage::Replication), Some(Rule::Liveness)),
+        ("leader", &ok, Some(Stage::Replication), None),
+        ("leader", &ok, Some(Stage::KeyValue), Some(Rule::Liveness)),
+        ("leader", &ok, Some(Stage::Snapshots), Some(Rule::LogCompaction)),
     ] {
         let log = vec![json!({ "term": 1 }); 4];
         let state = json!({ "role": role, "term": 1, "commit_index": 4, "log": log });
-        assert_eq!(rule(run("", ending, server(write.clone(), 1, state))), expected, "{ending:?}");
+        assert_eq!(rule(run("", stage, server(write.clone(), 1, state))), expected, "{stage:?}");
     }
 }
 
@@ -180,7 +182,7 @@ fn committed_entries_must_be_applied_in_the_end() {
             "last_applied": last_applied, "state_machine": {},
         });
         let node = server(json!({ "type": "write_ok" }), 1, state);
-        assert_eq!(rule(run("", Ending::Serve, node)), expected);
+        assert_eq!(rule(run("", Some(Stage::Replication), node)), expected);
     }
 }
 
@@ -189,11 +191,25 @@ fn a_crash_keeps_exactly_the_lines_before_it() {
     // This number would not survive a conversion to a float.
     let body = r#"{"type":"x","id":123456789012345678901234567890}"#;
     let store = |values: &str| line("lab", &format!(r#"{{"type":"store","values":{values}}}"#));
-    let trace = run("1 interrupt n1, 1 put n1 a", Ending::Stop, |input| {
+    let trace = run("1 interrupt n1, 1 write n1 a", None, |input| {
         let lines = [store(r#"{"a":1}"#), line("n1", &body), store(r#"{"b":2}"#)];
         let lines = lines.into_iter().filter(|_| input["body"]["type"] == "write");
         lines.chain([idle(None, &Value::Null)]).collect()
     });
     assert!(trace.exchanges[2].input.contains(r#""stored":{"a":1}"#));
     assert!(trace.exchanges[3].input.contains(body));
+}
+
+#[test]
+fn an_invalid_script_is_refused_with_its_reason() {
+    for (script, reason) in [
+        ("nodes 0", "“nodes 0”: expected a number from 1 to 9"),
+        ("election_timeout 0", "expected a number from 50"),
+        ("5 crash n3 # a comment\nnodes 2", "there is no member n3"),
+        ("crash n1", "a step begins with its time"),
+        ("stage", "expected a setting and its value"),
+    ] {
+        let error = script.parse::<Plan>().unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
 }

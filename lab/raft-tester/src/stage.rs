@@ -25,6 +25,11 @@ impl Stage {
         Stage::KeyValue,
     ];
 
+    /// Returns the stage that has this name.
+    pub fn named(name: &str) -> Option<Stage> {
+        Stage::ALL.into_iter().find(|stage| stage.name() == name)
+    }
+
     /// Returns the stage's name on the command line.
     pub fn name(self) -> &'static str {
         match self {
