@@ -37,7 +37,9 @@ impl Processes {
 
 impl Program for Processes {
     fn start(&mut self, node: NodeId) -> Result<(), ProgramError> {
-        if !self.is_reusing || !self.running.contains_key(&node) {
+        // The spare instance starts after most commits, which is too often for new processes.
+        let is_reusing = self.is_reusing || node == NodeId::SPARE;
+        if !is_reusing || !self.running.contains_key(&node) {
             self.abort(node);
             let process = Process::spawn(&self.command, self.step_timeout)
                 .map_err(|error| ProgramError::Exit(format!("could not be started: {error}")))?;

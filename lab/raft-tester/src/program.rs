@@ -6,7 +6,8 @@ use crate::protocol::NodeId;
 ///
 /// The tester sends one line to a node, and then receives that node's lines up to its `idle`.
 pub trait Program {
-    /// Prepares `node` for an `init`: at the beginning of a run, and after each crash.
+    /// Prepares `node` for an `init`: at the beginning of a run, and after each crash. The node
+    /// may be [`NodeId::SPARE`].
     fn start(&mut self, node: NodeId) -> Result<(), ProgramError>;
 
     /// Sends a line, which has no line terminator.

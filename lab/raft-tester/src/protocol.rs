@@ -2,7 +2,7 @@
 //!
 //! The bodies of messages between nodes, and stored values, are passed on as they were written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -21,6 +21,12 @@ const MAX_QUOTE: usize = 240;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct NodeId(pub usize);
+
+impl NodeId {
+    /// An extra instance of the program, which is not part of the cluster. The tester starts it
+    /// with the name and the disk of another node, to see what that node would recover.
+    pub const SPARE: NodeId = NodeId(u8::MAX as usize);
+}
 
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,8 +84,7 @@ pub(crate) enum Output {
     },
     Response(Response),
     InitOk(Capabilities),
-    /// An atomic write to the disk. A key without a value is deleted.
-    Store(BTreeMap<String, Option<Box<RawValue>>>),
+    Store(Store),
     Idle(Idle),
 }
 
@@ -97,19 +102,75 @@ pub(crate) struct Response {
 }
 
 /// The properties that a node declares in `init_ok`.
-#[derive(Clone, Copy, Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Capabilities {
     lockstep: u64,
     election_timeout: f64,
     pub(crate) ordered_links: bool,
     pub(crate) steady_clock: bool,
+    /// The sizes of the quorums by the number of voters, where they are not majorities.
+    quorums: BTreeMap<usize, QuorumSizes>,
+}
+
+#[derive(Clone, Deserialize)]
+struct QuorumSizes {
+    election: usize,
+    commit: usize,
+}
+
+/// The decision for which a quorum is needed.
+#[derive(Clone, Copy)]
+pub(crate) enum Quorum {
+    Election,
+    Commit,
+}
+
+/// The members of the cluster (paper §6).
+#[derive(Clone, PartialEq, Eq, Default, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Configuration {
+    /// The voters; in a joint configuration, those of C-new.
+    pub voters: BTreeSet<NodeId>,
+    /// The voters of C-old in a joint configuration; otherwise empty.
+    pub old_voters: BTreeSet<NodeId>,
+    /// The members that receive the log, but do not vote.
+    pub learners: BTreeSet<NodeId>,
+}
+
+impl Configuration {
+    /// Returns the configuration whose voters are the first `count` nodes.
+    pub(crate) fn of_first(count: usize) -> Configuration {
+        Configuration { voters: (0..count).map(NodeId).collect(), ..Configuration::default() }
+    }
 }
 
 impl Capabilities {
     /// Returns the longest election timeout, which is the unit of all delays and deadlines.
-    pub(crate) fn timeout_ms(self) -> u64 {
+    pub(crate) fn timeout_ms(&self) -> u64 {
         self.election_timeout.ceil() as u64
+    }
+
+    pub(crate) fn quorum_size(&self, quorum: Quorum, voters: usize) -> usize {
+        self.quorums.get(&voters).map_or(voters / 2 + 1, |sizes| match quorum {
+            Quorum::Election => sizes.election,
+            Quorum::Commit => sizes.commit,
+        })
+    }
+
+    /// Whether `nodes` include a quorum of `configuration`, or of both its halves if it is joint.
+    pub(crate) fn is_quorum(
+        &self,
+        quorum: Quorum,
+        configuration: &Configuration,
+        nodes: &[NodeId],
+    ) -> bool {
+        let suffice = |voters: &BTreeSet<NodeId>| {
+            let count = nodes.iter().filter(|node| voters.contains(node)).count();
+            count >= self.quorum_size(quorum, voters.len())
+        };
+        let Configuration { voters, old_voters, .. } = configuration;
+        suffice(voters) && (old_voters.is_empty() || suffice(old_voters))
     }
 
     fn validate(self) -> Result<Capabilities, String> {
@@ -121,6 +182,14 @@ impl Capabilities {
         }
         if !(50..=60_000).contains(&self.timeout_ms()) {
             return Err("election_timeout must be from 50 to 60000 milliseconds".to_owned());
+        }
+        for (&voters, &QuorumSizes { election, commit }) in &self.quorums {
+            if election.max(commit) > voters || election.min(commit) <= voters - election {
+                return Err(format!(
+                    "the quorums for {voters} voters must not exceed that number, and an election \
+                     quorum must overlap every other quorum"
+                ));
+            }
         }
         Ok(self)
     }
@@ -176,9 +245,20 @@ struct Header {
     kind: String,
 }
 
-#[derive(Deserialize)]
-struct Store {
-    values: BTreeMap<String, Option<Box<RawValue>>>,
+/// An atomic write to the disk.
+#[derive(Clone, Deserialize)]
+pub(crate) struct Store {
+    /// The new values. A key without a value is deleted.
+    #[serde(default)]
+    pub(crate) values: BTreeMap<String, Option<Box<RawValue>>>,
+    sync: Option<bool>,
+}
+
+impl Store {
+    /// Whether this write and all earlier ones become durable.
+    pub(crate) fn syncs(&self) -> bool {
+        self.sync.unwrap_or(true)
+    }
 }
 
 impl Output {
@@ -194,7 +274,7 @@ impl Output {
         }
         if dest == TESTER {
             return match kind.as_str() {
-                "store" => Ok(Output::Store(decode::<Store>(body.get())?.values)),
+                "store" => decode(body.get()).map(Output::Store),
                 "idle" => decode(body.get()).map(Output::Idle),
                 _ => Err(format!("a message to {TESTER} must have the type store or idle")),
             };

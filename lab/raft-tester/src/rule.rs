@@ -31,10 +31,24 @@ pub enum Rule {
     MatchIndex,
     /// The meaning of `lastApplied` in figure 2.
     ReplicaConsistency,
+    /// The voter's comparison of logs (paper §5.4.1).
+    ElectionRestriction,
+    /// The persistent state of figure 2.
+    Durability,
+    /// The rule of figure 2 for a response with a newer term.
+    NewerTerm,
+    /// The rule of figure 2 for starting an election.
+    ElectionTimer,
+    /// The remedy for split votes (paper §5.2).
+    RandomizedTimeout,
     /// Progress after the repair of all faults.
     Liveness,
     /// The bound on the length of the log (paper §7).
     LogCompaction,
+    /// The bound on elections in a healthy cluster.
+    Stability,
+    /// The bound on messages in a healthy cluster.
+    Traffic,
     /// The format of a node's output.
     Protocol,
     /// The failure of a node's process.
@@ -60,7 +74,7 @@ impl Rule {
 
     /// The rules of figure 2, from which the guarantees follow. A bug violates them sooner and
     /// more often than it violates a guarantee.
-    pub const INVARIANTS: [Rule; 8] = [
+    pub const INVARIANTS: [Rule; 13] = [
         Rule::OneVotePerTerm,
         Rule::MajorityVote,
         Rule::MonotonicTerm,
@@ -69,10 +83,16 @@ impl Rule {
         Rule::CurrentTermCommit,
         Rule::MatchIndex,
         Rule::ReplicaConsistency,
+        Rule::ElectionRestriction,
+        Rule::Durability,
+        Rule::NewerTerm,
+        Rule::ElectionTimer,
+        Rule::RandomizedTimeout,
     ];
 
-    /// The rules about progress.
-    pub const PROGRESS: [Rule; 2] = [Rule::Liveness, Rule::LogCompaction];
+    /// The rules about progress, and its cost.
+    pub const PROGRESS: [Rule; 4] =
+        [Rule::Liveness, Rule::LogCompaction, Rule::Stability, Rule::Traffic];
 
     /// Returns the rule's name, such as `Election Safety`.
     pub fn name(self) -> &'static str {
@@ -110,7 +130,7 @@ impl Rule {
             ),
             Rule::OneVotePerTerm => (
                 "One Vote per Term",
-                "A node votes for one candidate in a term, even if it restarts (figure 2, §5.2).",
+                "A node votes for at most one candidate in a term (figure 2, §5.2).",
             ),
             Rule::MajorityVote => (
                 "Majority Vote",
@@ -138,6 +158,26 @@ impl Rule {
                 "Replica Consistency",
                 "A state machine is the result of exactly the entries up to lastApplied (§2, §7).",
             ),
+            Rule::ElectionRestriction => (
+                "Election Restriction",
+                "A node votes only for a candidate whose log is as up-to-date as its own (§5.4.1).",
+            ),
+            Rule::Durability => (
+                "Durability",
+                "Terms, votes and entries are on disk before anybody relies on them (figure 2).",
+            ),
+            Rule::NewerTerm => (
+                "Newer Term",
+                "A node adopts a newer term from a reply, as it does from a request (figure 2).",
+            ),
+            Rule::ElectionTimer => (
+                "Election Timer",
+                "Only the current leader, a granted vote or a new term postpones an election (§5.2).",
+            ),
+            Rule::RandomizedTimeout => (
+                "Randomized Timeout",
+                "A node draws a new random timeout for each election (§5.2).",
+            ),
             Rule::Liveness => (
                 "Liveness",
                 "A connected majority elects a leader, keeps it, and serves requests (§5.6).",
@@ -145,6 +185,14 @@ impl Rule {
             Rule::LogCompaction => (
                 "Log Compaction",
                 "A node takes a snapshot when its log has snapshot_entries applied entries (§7).",
+            ),
+            Rule::Stability => (
+                "Stability",
+                "Without faults, heartbeats arrive before the shortest election timeout (§5.6).",
+            ),
+            Rule::Traffic => (
+                "Traffic",
+                "Without faults, a leader sends only new entries and periodic heartbeats (§5.3).",
             ),
             Rule::Protocol => (
                 "Protocol",

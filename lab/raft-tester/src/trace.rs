@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::protocol::{NodeId, ReportedState, Role, kind_of};
+use crate::protocol::{Configuration, NodeId, ReportedState, Role, kind_of};
 use crate::rule::Violation;
 use crate::script::{Link, Step};
 
@@ -89,6 +89,8 @@ pub struct NodeState {
     pub next_index: BTreeMap<NodeId, u64>,
     /// A leader's matchIndex for each follower.
     pub match_index: BTreeMap<NodeId, u64>,
+    /// The configuration that is in force at the node.
+    pub configuration: Arc<Configuration>,
 }
 
 /// A log entry.
@@ -104,6 +106,15 @@ impl NodeState {
     /// Returns the index of the last entry; 0 for none.
     pub fn last_index(&self) -> u64 {
         self.snapshot_index + self.log.len() as u64
+    }
+
+    /// Returns the term and the index of the last entry, unless that term is not reported. The more
+    /// up-to-date log has the greater result.
+    pub(crate) fn last_entry(&self) -> Option<(u64, u64)> {
+        match self.last_index() {
+            0 => Some((0, 0)),
+            index => Some((self.log.last().map(|it| it.term).or(self.snapshot_term)?, index)),
+        }
     }
 
     /// Returns the entry at `index`, unless it is compacted or beyond the log.
@@ -122,7 +133,11 @@ impl NodeState {
     }
 
     /// Returns the state after `report`, which may omit the unchanged beginning of the log.
-    pub(crate) fn updated(&self, report: ReportedState) -> Result<NodeState, String> {
+    pub(crate) fn updated(
+        &self,
+        report: ReportedState,
+        configuration: Arc<Configuration>,
+    ) -> Result<NodeState, String> {
         let snapshot_index = u64::from(report.snapshot_index);
         let log_from = report.log_from.map_or(snapshot_index + 1, u64::from);
         if log_from <= snapshot_index {
@@ -154,6 +169,7 @@ impl NodeState {
         let is_leader = report.role == Role::Leader;
         let is_same_log = snapshot_index == self.snapshot_index && log == *self.log;
         Ok(NodeState {
+            configuration,
             role: report.role,
             term: report.term,
             voted_for: report.voted_for,
@@ -210,6 +226,8 @@ pub struct Message {
     pub client: Option<String>,
     /// The body, which is JSON.
     pub body: Arc<str>,
+    /// Whether the message is a follower's reply that must have been created in `term`.
+    pub(crate) is_reply_in_term: bool,
 }
 
 impl Message {

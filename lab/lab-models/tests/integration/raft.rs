@@ -23,7 +23,11 @@ fn each_counterexample_fails_with_its_switch_and_passes_without() {
 fn each_safety_rule_is_checked() {
     let rules = [&Rule::GUARANTEES[..], &Rule::INVARIANTS].concat();
     for (rule, switch) in [
-        (Rule::OneVotePerTerm, Switch::ForgetVote),
+        (Rule::OneVotePerTerm, Switch::VoteTwice),
+        (Rule::MajorityVote, Switch::ForgetVote),
+        (Rule::Durability, Switch::ForgetVote),
+        (Rule::Durability, Switch::ForgetLog),
+        (Rule::ElectionRestriction, Switch::VoteForAnyLog),
         (Rule::MajorityVote, Switch::HalfIsMajority),
         (Rule::MajorityCommit, Switch::ForgetLog),
         (Rule::CurrentTermCommit, Switch::CommitOldTerms),

@@ -1,13 +1,13 @@
 //! The rules about logs and commitment (paper §5.3 and §5.4).
 //!
 //! A node may apply any entry up to its commit index, so State Machine Safety is checked on commit
-//! indexes. A disk's content is opaque, so durability is checked on the log after a restart.
+//! indexes. These are the logs in memory; `cluster::durability` checks the disks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Transition;
-use crate::protocol::{NodeId, Role, quote_difference};
+use super::{Electorate, Transition};
+use crate::protocol::{NodeId, Quorum, Role, quote_difference};
 use crate::rule::{Finding, Rule};
 use crate::script::names;
 use crate::trace::{Entry, NodeState};
@@ -35,6 +35,7 @@ struct Committed {
     node: NodeId,
     term: u64,
     at_ms: u64,
+    electorate: Electorate,
 }
 
 impl Committed {
@@ -126,8 +127,10 @@ impl Logs {
             return None;
         }
         let entry = after.entry(index).or(before.entry(index))?;
-        // An entry that all nodes have is safe in any term (paper §5.4.2).
-        if entry.term == after.term || holders(change, index, entry).len() == change.states.len() {
+        // An entry that all voters have is safe in any term (paper §5.4.2).
+        let holders = holders(change, index, entry);
+        let is_everywhere = before.configuration.voters.iter().all(|it| holders.contains(it));
+        if entry.term == after.term || is_everywhere {
             return None;
         }
         let cause = format!(
@@ -146,7 +149,13 @@ impl Logs {
             .take_while(|(index, _)| change.stays_leader() && *index <= after.snapshot_index);
         let entries = compacted.chain(after.entries());
         for (index, entry) in entries.take_while(|(index, _)| *index <= after.commit_index) {
-            let committed = || Committed { entry: entry.clone(), node, term: after.term, at_ms };
+            let committed = || Committed {
+                entry: entry.clone(),
+                node,
+                term: after.term,
+                at_ms,
+                electorate: change.electorate(),
+            };
             let first = self.committed.entry(index).or_insert_with(committed);
             if first.entry != *entry {
                 let cause = format!(
@@ -190,7 +199,7 @@ impl Logs {
         let (&index, committed) = self.committed.last_key_value()?;
         let entry = &committed.entry;
         let holders = holders(change, index, entry);
-        if holders.len() >= change.majority() {
+        if committed.electorate.accepts(change.capabilities, Quorum::Commit, &holders) {
             return None;
         }
         let node = change.node;

@@ -4,16 +4,42 @@ mod clients;
 mod elections;
 mod logs;
 mod state_machines;
+mod timers;
 
 use std::sync::Arc;
 
 pub(crate) use clients::Clients;
-pub(crate) use elections::Elections;
-pub(crate) use logs::Logs;
-pub(crate) use state_machines::StateMachines;
+use elections::Elections;
+use logs::Logs;
+use state_machines::StateMachines;
+pub(crate) use timers::Activity;
+use timers::Timers;
 
-use crate::protocol::{NodeId, Role};
+use crate::protocol::{Capabilities, Configuration, NodeId, Quorum, Role};
+use crate::rule::Finding;
 use crate::trace::NodeState;
+
+/// The checkers of the nodes' states.
+#[derive(Default)]
+pub(crate) struct Checkers {
+    elections: Elections,
+    logs: Logs,
+    state_machines: StateMachines,
+    pub(crate) timers: Timers,
+}
+
+impl Checkers {
+    pub(crate) fn check(&mut self, change: &Transition<'_>, activity: &Activity) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if change.is_restart || change.before != change.after {
+            self.elections.check(change, &mut findings);
+            self.logs.check(change, &mut findings);
+            self.state_machines.check(change, &mut findings);
+        }
+        self.timers.check(change, activity, &mut findings);
+        findings
+    }
+}
 
 /// A change of one node's state.
 pub(crate) struct Transition<'a> {
@@ -25,6 +51,7 @@ pub(crate) struct Transition<'a> {
     pub(crate) is_restart: bool,
     /// The latest states of all nodes, including `after` and those of nodes that are down.
     pub(crate) states: &'a [Arc<NodeState>],
+    pub(crate) capabilities: &'a Capabilities,
 }
 
 impl Transition<'_> {
@@ -45,11 +72,34 @@ impl Transition<'_> {
         entries.find(|(index, entry)| !self.after.contains(*index, entry)).map(|(index, _)| index)
     }
 
-    fn majority(&self) -> usize {
-        self.states.len() / 2 + 1
+    /// Returns the configurations under which the node may have decided in this step.
+    pub(crate) fn electorate(&self) -> Electorate {
+        Electorate(vec![
+            Arc::clone(&self.before.configuration),
+            Arc::clone(&self.after.configuration),
+        ])
+    }
+
+    fn is_quorum(&self, quorum: Quorum, nodes: &[NodeId]) -> bool {
+        self.electorate().accepts(self.capabilities, quorum, nodes)
     }
 
     fn nodes(&self) -> impl Iterator<Item = (NodeId, &NodeState)> {
         self.states.iter().enumerate().map(|(number, state)| (NodeId(number), &**state))
+    }
+}
+
+/// The configurations under which a decision may have been made; empty if they are unknown.
+pub(crate) struct Electorate(Vec<Arc<Configuration>>);
+
+impl Electorate {
+    /// Whether `nodes` could have made the decision.
+    pub(crate) fn accepts(
+        &self,
+        capabilities: &Capabilities,
+        quorum: Quorum,
+        nodes: &[NodeId],
+    ) -> bool {
+        self.0.is_empty() || self.0.iter().any(|it| capabilities.is_quorum(quorum, it, nodes))
     }
 }

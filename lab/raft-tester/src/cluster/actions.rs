@@ -2,6 +2,7 @@
 
 use super::{Cluster, CrashPoint};
 use crate::protocol::NodeId;
+use crate::random::Random;
 use crate::rule::{Rule, Violation};
 use crate::script::{Action, Link, LinkFault, Links, Step};
 use crate::trace::{EventKind, Health};
@@ -54,11 +55,15 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    pub(super) fn crash(&mut self, node: NodeId, description: String) {
+    pub(super) fn crash(&mut self, node: NodeId, mut description: String) {
         let machine = &mut self.machines[node.0];
         machine.held.clear();
         machine.timer_ms = None;
         machine.pending_crash = None;
+        machine.recoverable = None;
+        if machine.storage.crash(Random::keyed(&[self.plan.seed, self.now_ms])) > 0 {
+            description += ", and loses writes that it has not synced";
+        }
         self.set_health(node, Health::Down);
         self.record_event(Some(node), EventKind::Fault, description);
     }
@@ -71,6 +76,7 @@ impl Cluster<'_> {
     fn resume(&mut self, node: NodeId) -> Result<(), Violation> {
         self.set_health(node, Health::Up);
         self.record_event(Some(node), EventKind::Repair, format!("{node} resumes"));
+        self.checkers.timers.on_resume(self.now_ms, node);
         let held = std::mem::take(&mut self.machines[node.0].held);
         held.iter().try_for_each(|(source, body)| self.deliver(node, source, body))
     }
@@ -92,6 +98,7 @@ impl Cluster<'_> {
     }
 
     fn advance_clock(&mut self, node: NodeId) {
+        self.checkers.timers.on_clock_jump(node);
         let jump_ms = self.capabilities.timeout_ms();
         let machine = &mut self.machines[node.0];
         machine.clock_offset_ms += jump_ms;

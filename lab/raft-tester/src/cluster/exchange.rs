@@ -1,16 +1,13 @@
 //! One step of a node: sends an input, reads the output within limits, and carries it out.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::json;
-use serde_json::value::RawValue;
 
 use super::{Cluster, CrashPoint, narration};
-use crate::checkers::Transition;
-use crate::plan::Disk;
+use crate::checkers::Activity;
 use crate::program::ProgramError;
-use crate::protocol::{NodeId, Output, VERSION, kind_of, quote};
+use crate::protocol::{NodeId, Output, ReportedState, Role, VERSION, kind_of, quote};
 use crate::random::Random;
 use crate::rule::{Rule, Violation};
 use crate::trace::{Entry, EventKind, Exchange, Health, Message, NodeState};
@@ -40,25 +37,61 @@ struct StepOutput {
 impl Cluster<'_> {
     /// Starts a node from its disk.
     pub(super) fn start(&mut self, node: NodeId) -> Result<(), Violation> {
-        let node_ids: Vec<NodeId> = self.nodes().collect();
         let machine = &mut self.machines[node.0];
         machine.starts += 1;
         machine.lines = 0;
         machine.has_reported = false;
-        // A seed of 31 bits fits the integers of every language.
-        let seed = Random::keyed(&[self.plan.seed, node.0 as u64, machine.starts]).below(1 << 31);
-        let body = format!(
-            "{{\"type\":\"init\",\"msg_id\":1,\"node_id\":\"{node}\",\"node_ids\":{},\
-             \"lockstep\":{VERSION},\"seed\":{seed},\"snapshot_entries\":{},\"stored\":{}}}",
-            json!(node_ids),
-            json!(self.plan.snapshot_entries),
-            serde_json::to_string(&machine.disk).expect("a disk is JSON")
-        );
         if machine.starts > 1 {
             self.record_event(Some(node), EventKind::Repair, format!("{node} restarts"));
         }
         self.set_health(node, Health::Up);
-        self.exchange(node, "c0", &body)
+        self.exchange(node, "c0", &self.init(node))
+    }
+
+    /// Starts the spare instance from the durable part of a node's disk, and returns its state. The
+    /// rest of its output has no effect.
+    pub(super) fn start_spare(&mut self, node: NodeId) -> Result<Option<NodeState>, Violation> {
+        let mut record =
+            Exchange { first_line: 1, ..self.new_exchange(node, "c0", &self.init(node)) };
+        // The limit is on what the trace keeps.
+        let output_bytes = self.output_bytes;
+        let result = self.read_output(NodeId::SPARE, &mut record);
+        self.output_bytes = output_bytes;
+        record.stderr = self.program.take_stderr(NodeId::SPARE);
+        result.map(|output| output.state).map_err(|error| {
+            self.program.abort(NodeId::SPARE);
+            self.machines[node.0].lines = record.output.len();
+            self.trace.exchanges.push(record);
+            self.program_violation(node, "an init that tests its disk", error)
+        })
+    }
+
+    fn init(&self, node: NodeId) -> String {
+        let node_ids: Vec<NodeId> = self.nodes().collect();
+        let machine = &self.machines[node.0];
+        // A seed of 31 bits fits the integers of every language.
+        let seed = Random::keyed(&[self.plan.seed, node.0 as u64, machine.starts]).below(1 << 31);
+        format!(
+            "{{\"type\":\"init\",\"msg_id\":1,\"node_id\":\"{node}\",\"node_ids\":{},\
+             \"lockstep\":{VERSION},\"seed\":{seed},\"snapshot_entries\":{},\"stored\":{}}}",
+            json!(node_ids),
+            json!(self.plan.snapshot_entries),
+            serde_json::to_string(&machine.storage.durable).expect("a disk is JSON")
+        )
+    }
+
+    fn new_exchange(&self, node: NodeId, source: &str, body: &str) -> Exchange {
+        let machine = &self.machines[node.0];
+        let now = self.now_ms + machine.clock_offset_ms;
+        Exchange {
+            at_ms: self.now_ms,
+            node,
+            input: format!(r#"{{"src":"{source}","dest":"{node}","now":{now},"body":{body}}}"#),
+            first_line: machine.lines + 1,
+            output: Vec::new(),
+            crashed_after: None,
+            stderr: String::new(),
+        }
     }
 
     /// Gives a message to a running node, and carries out its output in order.
@@ -68,18 +101,9 @@ impl Cluster<'_> {
         source: &str,
         body: &str,
     ) -> Result<(), Violation> {
-        let machine = &self.machines[node.0];
-        let now = self.now_ms + machine.clock_offset_ms;
-        let mut record = Exchange {
-            at_ms: self.now_ms,
-            node,
-            input: format!(r#"{{"src":"{source}","dest":"{node}","now":{now},"body":{body}}}"#),
-            first_line: machine.lines + 1,
-            output: Vec::new(),
-            crashed_after: None,
-            stderr: String::new(),
-        };
-        let result = self.read_output(&mut record);
+        let mut record = self.new_exchange(node, source, body);
+        let result = self.read_output(node, &mut record);
+        self.machines[node.0].lines += record.output.len();
         let stderr = self.program.take_stderr(node);
         if result.is_err() {
             self.program.abort(node);
@@ -94,31 +118,63 @@ impl Cluster<'_> {
         let input = || format!("{} from {source}", kind_of(body));
         let mut output = result.map_err(|error| self.program_violation(node, &input(), error))?;
 
-        let term = output.state.as_ref().unwrap_or(&self.states[node.0]).term;
+        let &NodeState { term, role, .. } = output.state.as_ref().unwrap_or(&self.states[node.0]);
+        if role == Role::Leader {
+            self.checkers.timers.on_leader(term, node);
+        }
         if let Some(lines) = crashed_after {
             let description = narration::crash_during(node, &input(), &output.effects, lines);
             output.effects.truncate(lines);
-            self.carry_out(node, term, output.effects)?;
+            self.carry_out(node, term, None, output.effects)?;
             self.crash(node, description);
             return self.start(node);
         }
-        // The state comes first, so that a commit is narrated before the response that it causes.
-        let checked = self.on_idle(node, output.wake_ms, output.state);
-        checked.and(self.carry_out(node, term, output.effects))
+        self.complete_step(node, source.parse().ok(), output)
     }
 
-    fn read_output(&mut self, record: &mut Exchange) -> Result<StepOutput, ProgramError> {
+    /// Checks and carries out the output of a step. `sender` is the node that sent its input.
+    fn complete_step(
+        &mut self,
+        node: NodeId,
+        sender: Option<NodeId>,
+        output: StepOutput,
+    ) -> Result<(), Violation> {
+        let receiver = |effect: &Output| match effect {
+            Output::Message { to, client: None, .. } => Some(*to),
+            _ => None,
+        };
+        let receivers: Vec<NodeId> = output.effects.iter().filter_map(receiver).collect();
+        let activity = Activity {
+            sender,
+            sends_request: receivers.iter().any(|to| Some(*to) != sender),
+            has_timer: output.wake_ms.is_some(),
+        };
+        let before = Arc::clone(&self.states[node.0]);
+        // The state comes first, so that a commit is narrated before the response that it causes.
+        let checked = self.on_idle(node, output.wake_ms, output.state, &activity);
+        let NodeState { term, role, .. } = *self.states[node.0];
+        let is_settled = role == Role::Follower && self.is_term_settled(node);
+        let caller = if is_settled { sender } else { None };
+        checked.and(self.carry_out(node, term, caller, output.effects))?;
+        self.check_disks(node, &before, !receivers.is_empty())
+    }
+
+    /// Reads the output of `instance`, which is the record's node or the spare instance.
+    fn read_output(
+        &mut self,
+        instance: NodeId,
+        record: &mut Exchange,
+    ) -> Result<StepOutput, ProgramError> {
         let node = record.node;
         let mut awaits_init_ok = record.first_line == 1;
         if awaits_init_ok {
-            self.program.start(node)?;
+            self.program.start(instance)?;
         }
         self.output_bytes += record.input.len();
-        self.program.send(node, &record.input)?;
+        self.program.send(instance, &record.input)?;
         let mut effects = Vec::new();
         loop {
-            record.output.push(self.program.receive(node)?);
-            self.machines[node.0].lines += 1;
+            record.output.push(self.program.receive(instance)?);
             let line = &record.output[effects.len()];
             self.output_bytes += line.len() + LINE_OVERHEAD_BYTES;
             self.check_limits(effects.len(), line)?;
@@ -127,10 +183,10 @@ impl Cluster<'_> {
             };
             let output = Output::parse(line, node, self.plan.nodes).map_err(invalid)?;
             match output {
-                Output::InitOk(capabilities) if awaits_init_ok => {
+                Output::InitOk(ref capabilities) if awaits_init_ok => {
                     awaits_init_ok = false;
                     if capabilities.timeout_ms() > self.capabilities.timeout_ms() {
-                        self.capabilities = capabilities;
+                        self.capabilities = capabilities.clone();
                     }
                 }
                 Output::InitOk(_) => return Err(invalid("no init awaits a response".to_owned())),
@@ -139,9 +195,9 @@ impl Cluster<'_> {
                 }
                 Output::Idle(idle) => {
                     let empty = NodeState::default();
-                    let has_reported = self.machines[node.0].has_reported;
+                    let has_reported = instance == node && self.machines[node.0].has_reported;
                     let base = if has_reported { &self.states[node.0] } else { &empty };
-                    let state = idle.state.map(|report| base.updated(report));
+                    let state = idle.state.map(|report| self.state_after(base, report));
                     let state = state.transpose().map_err(invalid)?;
                     if state.as_ref().is_some_and(|state| state.log.len() > MAX_ENTRIES) {
                         let text = format!("reported a log of more than {MAX_ENTRIES} entries");
@@ -158,6 +214,10 @@ impl Cluster<'_> {
             }
             effects.push(output);
         }
+    }
+
+    fn state_after(&self, base: &NodeState, report: ReportedState) -> Result<NodeState, String> {
+        base.updated(report, Arc::clone(&self.first_configuration))
     }
 
     fn check_limits(&self, earlier_lines: usize, line: &str) -> Result<(), ProgramError> {
@@ -194,11 +254,11 @@ impl Cluster<'_> {
     fn crash_point(&self, node: NodeId, effects: &[Output]) -> Option<usize> {
         let machine = &self.machines[node.0];
         let point = machine.pending_crash?;
-        let mut disk = machine.disk.clone();
+        let mut storage = machine.storage.clone();
         let mut last_change = None;
         for (position, effect) in effects.iter().enumerate() {
-            if let Output::Store(values) = effect
-                && store(&mut disk, values.clone())
+            if let Output::Store(store) = effect
+                && storage.write(store.clone())
             {
                 last_change = Some(position);
             }
@@ -209,10 +269,12 @@ impl Cluster<'_> {
         })
     }
 
+    /// Carries out `effects`. The messages to `caller` are replies that were created in `term`.
     fn carry_out(
         &mut self,
         node: NodeId,
         term: u64,
+        caller: Option<NodeId>,
         effects: Vec<Output>,
     ) -> Result<(), Violation> {
         let now_ms = self.now_ms;
@@ -225,11 +287,12 @@ impl Cluster<'_> {
                         arrives_ms: now_ms,
                         lost_ms: None,
                         link: (node, to),
+                        is_reply_in_term: caller == Some(to) && client.is_none(),
                         term,
                         client,
                         body: body.get().into(),
                     };
-                    self.network.send(message, self.capabilities);
+                    self.network.send(message, &self.capabilities);
                 }
                 Output::Response(response) => {
                     let text = self.clients.on_response(now_ms, node, &response, &mut findings);
@@ -237,8 +300,11 @@ impl Cluster<'_> {
                         self.record_event(Some(node), EventKind::Client, text);
                     }
                 }
-                Output::Store(values) => {
-                    store(&mut self.machines[node.0].disk, values);
+                Output::Store(store) => {
+                    let machine = &mut self.machines[node.0];
+                    if machine.storage.write(store) {
+                        machine.recoverable = None;
+                    }
                 }
                 Output::InitOk(_) | Output::Idle(_) => {}
             }
@@ -251,6 +317,7 @@ impl Cluster<'_> {
         node: NodeId,
         wake_ms: Option<u64>,
         state: Option<NodeState>,
+        activity: &Activity,
     ) -> Result<(), Violation> {
         let at_ms = self.now_ms;
         let machine = &mut self.machines[node.0];
@@ -261,39 +328,25 @@ impl Cluster<'_> {
             machine.timer_ms = tick_ms.map(|tick_ms| (at_ms, tick_ms));
         }
         let is_restart = !machine.has_reported;
-        let Some(state) = state.filter(|state| is_restart || *state != *self.states[node.0]) else {
-            if has_new_timer {
-                self.record_state(node);
+        let before = Arc::clone(&self.states[node.0]);
+        if let Some(state) = state.filter(|state| is_restart || *state != *before) {
+            machine.has_reported = true;
+            self.output_bytes += state.log.len() * size_of::<Entry>();
+            self.states[node.0] = Arc::new(state);
+            self.record_state(node);
+            for (kind, text) in narration::transition(&self.transition(node, &before, is_restart)) {
+                self.record_event(Some(node), kind, text);
             }
-            return Ok(());
-        };
-        machine.has_reported = true;
-        self.output_bytes += state.log.len() * size_of::<Entry>();
-        let before = std::mem::replace(&mut self.states[node.0], Arc::new(state));
-        let states = &self.states;
-        let change =
-            Transition { at_ms, node, before: &before, after: &states[node.0], is_restart, states };
-        let mut findings = Vec::new();
-        self.elections.check(&change, &mut findings);
-        self.logs.check(&change, &mut findings);
-        self.state_machines.check(&change, &mut findings);
-        for (kind, text) in narration::transition(&change) {
-            self.record_event(Some(node), kind, text);
+        } else if has_new_timer {
+            self.record_state(node);
         }
-        self.record_state(node);
+        if !self.machines[node.0].has_reported {
+            return Ok(());
+        }
+        // The transition borrows the whole cluster.
+        let mut checkers = std::mem::take(&mut self.checkers);
+        let findings = checkers.check(&self.transition(node, &before, is_restart), activity);
+        self.checkers = checkers;
         self.report(findings)
     }
-}
-
-/// Writes `values` to `disk`, and returns whether that changed anything.
-fn store(disk: &mut Disk, values: BTreeMap<String, Option<Box<RawValue>>>) -> bool {
-    let mut has_changed = false;
-    for (key, value) in values {
-        has_changed |= disk.get(&key).map(|old| old.get()) != value.as_deref().map(RawValue::get);
-        match value {
-            Some(value) => disk.insert(key, value),
-            None => disk.remove(&key),
-        };
-    }
-    has_changed
 }

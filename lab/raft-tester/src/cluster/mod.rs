@@ -1,22 +1,25 @@
 //! The simulated cluster: the nodes' clocks, disks and network, on one time line.
 
 mod actions;
+mod durability;
 mod exchange;
 mod narration;
 mod network;
 mod recovery;
+mod storage;
 
 use std::sync::Arc;
 
-use crate::checkers::{Clients, Elections, Logs, StateMachines};
-use crate::plan::{Disk, Plan};
+use crate::checkers::{Checkers, Clients, Transition};
+use crate::plan::Plan;
 use crate::program::Program;
-use crate::protocol::{Capabilities, NodeId, Role, TESTER};
+use crate::protocol::{Capabilities, Configuration, NodeId, Role, TESTER};
 use crate::rule::{Finding, Rule, Violation};
 use crate::script::{Action, Step};
 use crate::stage::Stage;
 use crate::trace::{Event, EventKind, Health, NodeState, StateChange, Trace};
 use network::Network;
+use storage::Storage;
 
 /// Plays `plan` until it ends or violates a rule. A deterministic program always gives the same
 /// trace for the same plan.
@@ -28,7 +31,11 @@ pub fn play(program: &mut dyn Program, plan: &Plan) -> Trace {
 #[derive(Default)]
 struct Machine {
     health: Health,
-    disk: Disk,
+    storage: Storage,
+    /// The state with which the node would restart, if it is known.
+    recoverable: Option<NodeState>,
+    /// The highest term that is known to be on the disk.
+    durable_term: u64,
     starts: u64,
     /// The time by which the node's clock is ahead of the cluster's.
     clock_offset_ms: u64,
@@ -54,10 +61,11 @@ pub(crate) struct Cluster<'a> {
     program: &'a mut dyn Program,
     plan: &'a Plan,
     machines: Vec<Machine>,
-    elections: Elections,
-    logs: Logs,
-    state_machines: StateMachines,
-    clients: Clients,
+    checkers: Checkers,
+    pub(crate) clients: Clients,
+    first_configuration: Arc<Configuration>,
+    /// The highest commit index whose durability has been checked.
+    durable_index: u64,
     /// The memory that the nodes' output and their states have used, in bytes.
     output_bytes: usize,
     stderr_bytes: usize,
@@ -77,17 +85,17 @@ impl Cluster<'_> {
         script: impl FnOnce(&mut Cluster<'_>) -> Result<(), Violation>,
     ) -> Trace {
         let machine = |number: usize| Machine {
-            disk: plan.disks.get(number).cloned().unwrap_or_default(),
+            storage: Storage::new(plan.disks.get(number).cloned().unwrap_or_default()),
             ..Machine::default()
         };
         let mut cluster = Cluster {
             program,
             plan,
             machines: (0..plan.nodes).map(machine).collect(),
-            elections: Elections::default(),
-            logs: Logs::default(),
-            state_machines: StateMachines::default(),
+            checkers: Checkers::default(),
             clients: Clients::default(),
+            first_configuration: Arc::new(Configuration::of_first(plan.nodes)),
+            durable_index: 0,
             output_bytes: 0,
             stderr_bytes: 0,
             now_ms: 0,
@@ -179,8 +187,12 @@ impl Cluster<'_> {
         while self.network.next_arrival_ms().is_some_and(|at_ms| at_ms <= self.now_ms) {
             if let Some(message) = self.network.receive() {
                 let (from, to) = message.link;
-                let source = message.client.unwrap_or_else(|| from.to_string());
+                let source = message.client.clone().unwrap_or_else(|| from.to_string());
                 self.deliver(to, &source, &message.body)?;
+                if self.health(to) == Health::Up {
+                    let finding = self.checkers.timers.check_reply(&message, &self.states[to.0]);
+                    self.report(Vec::from_iter(finding))?;
+                }
             }
         }
         Ok(())
@@ -225,6 +237,24 @@ impl Cluster<'_> {
         let leaders =
             self.running().into_iter().filter(|id| self.states[id.0].role == Role::Leader);
         leaders.max_by_key(|node| self.states[node.0].term)
+    }
+
+    fn transition<'a>(
+        &'a self,
+        node: NodeId,
+        before: &'a NodeState,
+        is_restart: bool,
+    ) -> Transition<'a> {
+        let Cluster { now_ms, states, capabilities, .. } = self;
+        Transition {
+            at_ms: *now_ms,
+            node,
+            before,
+            after: &states[node.0],
+            is_restart,
+            states,
+            capabilities,
+        }
     }
 
     fn violation(&self, rule: Rule, cause: String) -> Violation {

@@ -38,7 +38,7 @@ impl Network {
     }
 
     /// Sends a message, and decides its time of arrival or its loss.
-    pub(super) fn send(&mut self, mut message: Message, capabilities: Capabilities) {
+    pub(super) fn send(&mut self, mut message: Message, capabilities: &Capabilities) {
         let Message { link, sent_ms, .. } = message;
         let state = self.links.entry(link).or_default();
         state.burst = if state.last_sent_ms == sent_ms { state.burst + 1 } else { 1 };

@@ -3,7 +3,7 @@
 
 use super::Cluster;
 use crate::plan::Ending;
-use crate::protocol::{NodeId, Role};
+use crate::protocol::{NodeId, Quorum, Role};
 use crate::rule::{Rule, Violation};
 use crate::script::{Action, Links, Operation};
 use crate::stage::Stage;
@@ -29,7 +29,7 @@ impl Cluster<'_> {
         if !self.network.faults.is_empty() {
             self.apply(Action::Heal(Links::All))?;
         }
-        self.revive(self.plan.nodes / 2 + 1)?;
+        self.revive(self.quorum_size())?;
         if self.running().len() < self.plan.nodes {
             self.await_progress()?;
             self.revive(self.plan.nodes)?;
@@ -51,6 +51,12 @@ impl Cluster<'_> {
             self.await_stable_leader()?;
         }
         Ok(())
+    }
+
+    /// Returns the number of nodes that can both elect and commit.
+    fn quorum_size(&self) -> usize {
+        let size = |quorum| self.capabilities.quorum_size(quorum, self.plan.nodes);
+        size(Quorum::Election).max(size(Quorum::Commit))
     }
 
     /// Starts and resumes nodes until `count` are running.

@@ -52,7 +52,10 @@ fn run(script: &str, stage: Option<Stage>, respond: impl FnMut(&Value) -> Vec<St
     let steps = parse_script(script, 1).unwrap();
     let ending = if stage.is_some() { Ending::Recover } else { Ending::Stop };
     let stage = stage.unwrap_or(Stage::Replication);
-    let plan = Plan { stage, steps, ending, snapshot_entries: Some(1), ..Plan::new(1, 1, 100) };
+    // A canned node has no disk.
+    let ignored = vec![Rule::Durability];
+    let plan =
+        Plan { stage, ignored, steps, ending, snapshot_entries: Some(1), ..Plan::new(1, 1, 100) };
     play(&mut Canned { respond, output: VecDeque::new() }, &plan)
 }
 
@@ -88,7 +91,7 @@ fn an_illegal_change_of_state_violates_its_rule() {
     ] {
         let mut after = before.clone();
         after.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
-        let mut lines = vec![idle(None, &after), idle(Some(1), &before)];
+        let mut lines = vec![idle(Some(1000), &after), idle(Some(1), &before)];
         let trace = run("", None, |_| Vec::from_iter(lines.pop()));
         assert_eq!(rule(trace), expected, "{change}");
     }
@@ -106,7 +109,7 @@ fn compare_values(first: &Value, second: &Value) -> [Option<Violation>; 2] {
             *state.pointer_mut(pointer).unwrap() = value.clone();
             idle(wake, &state)
         };
-        let mut lines = vec![report(None, second), report(Some(1), first)];
+        let mut lines = vec![report(Some(1000), second), report(Some(1), first)];
         run("", None, |_| Vec::from_iter(lines.pop())).violation
     })
 }
@@ -141,10 +144,10 @@ fn server(write: Value, value: u64, state: Value) -> impl FnMut(&Value) -> Vec<S
             Some("write") => write.clone(),
             Some("read") => json!({ "type": "read_ok", "value": value }),
             Some("cas") => json!({ "type": "error", "code": 10 }),
-            _ => return vec![idle(None, &state)],
+            _ => return vec![idle(Some(1 << 30), &state)],
         };
         body["in_reply_to"] = input["body"]["msg_id"].clone();
-        vec![line(input["src"].as_str().unwrap(), &body), idle(None, &state)]
+        vec![line(input["src"].as_str().unwrap(), &body), idle(Some(1 << 30), &state)]
     }
 }
 
