@@ -74,15 +74,18 @@ pub enum Ending {
     Stop,
     /// All faults are repaired, and the cluster must make the progress that the stage requires.
     Recover,
+    /// As `Recover`; a long phase without faults then bounds elections and traffic.
+    Steady,
 }
 
 impl Ending {
-    const ALL: [Ending; 2] = [Ending::Stop, Ending::Recover];
+    const ALL: [Ending; 3] = [Ending::Stop, Ending::Recover, Ending::Steady];
 
     fn name(self) -> &'static str {
         match self {
             Ending::Stop => "stop",
             Ending::Recover => "recover",
+            Ending::Steady => "steady",
         }
     }
 }

@@ -58,7 +58,7 @@ fn a_failure_is_found_and_shrunk() {
     let (case, run) = (1..20)
         .map(|seed| Case::new(Stage::Election, seed, &[]))
         .map(|case| (case.clone(), case.run(program)))
-        .find(|(_, run)| run.violated().is_some() && run.plan.faults() > 3)
+        .find(|(_, run)| run.violated().is_some() && run.plan.faults() > 4)
         .expect("a seed fails");
     let rule = run.violated();
     let shrunk = shrink(program, &case, run, &mut |_| {});

@@ -6,6 +6,7 @@ mod exchange;
 mod narration;
 mod network;
 mod recovery;
+mod steady;
 mod storage;
 
 use std::sync::Arc;

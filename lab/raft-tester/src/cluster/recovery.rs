@@ -15,7 +15,7 @@ const DEADLINE_TIMEOUTS: u64 = 40;
 /// The time for which a leader must stay, in election timeouts.
 const STABLE_TIMEOUTS: u64 = 2;
 /// The key of this phase's writes. Scripts do not use it, so no write here hides a lost write.
-const PROBE_KEY: char = 'z';
+pub(super) const PROBE_KEY: char = 'z';
 
 impl Cluster<'_> {
     pub(super) fn recover(&mut self) -> Result<(), Violation> {
@@ -39,6 +39,8 @@ impl Cluster<'_> {
             self.await_compaction()?;
         }
         if self.plan.stage >= Stage::KeyValue {
+            self.await_response(Operation::WriteZero, PROBE_KEY)?;
+            self.await_response(Operation::Read, PROBE_KEY)?;
             // Of three in a row, two match and one does not.
             (0..3).try_for_each(|_| self.await_response(Operation::Cas, PROBE_KEY))?;
         }
@@ -49,6 +51,9 @@ impl Cluster<'_> {
             self.await_catch_up()?;
             self.await_application()?;
             self.await_stable_leader()?;
+        }
+        if self.plan.ending == Ending::Steady {
+            self.check_steady_state()?;
         }
         Ok(())
     }
@@ -85,7 +90,7 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    fn roles(&self) -> String {
+    pub(super) fn roles(&self) -> String {
         let describe = |node: NodeId| {
             let state = &self.states[node.0];
             let role = format!("{:?}", state.role).to_lowercase();
@@ -112,7 +117,7 @@ impl Cluster<'_> {
     }
 
     /// Returns the leader's term, if all other running nodes are followers in that term.
-    fn accepted_term(&self) -> Option<u64> {
+    pub(super) fn accepted_term(&self) -> Option<u64> {
         let leader = self.leader()?;
         let term = self.states[leader.0].term;
         let follows = |node: NodeId| {
@@ -123,7 +128,11 @@ impl Cluster<'_> {
     }
 
     /// Sends new requests until one succeeds.
-    fn await_response(&mut self, operation: Operation, key: char) -> Result<(), Violation> {
+    pub(super) fn await_response(
+        &mut self,
+        operation: Operation,
+        key: char,
+    ) -> Result<(), Violation> {
         let deadline_ms = self.deadline_ms();
         let count = self.clients.count();
         let guesses = self.leader().into_iter().chain(self.running().into_iter().cycle());

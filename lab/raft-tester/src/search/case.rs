@@ -9,6 +9,11 @@ use crate::rule::{Rule, Violation};
 use crate::stage::Stage;
 use crate::trace::Trace;
 
+/// The interval between the seeds that have no faults, and test the steady state instead.
+const STEADY_INTERVAL: u64 = 20;
+/// The first of those seeds.
+const FIRST_STEADY_SEED: u64 = 4;
+
 /// A cluster, and a list of attacks that choose their times and targets during the run.
 #[derive(Clone, Debug)]
 pub struct Case {
@@ -68,6 +73,10 @@ impl Case {
             ignored: ignored.to_vec(),
             ..Plan::new(nodes, seed, 0)
         };
+        if seed % STEADY_INTERVAL == FIRST_STEADY_SEED {
+            let plan = Plan { ending: Ending::Steady, snapshot_entries: None, ..plan };
+            return Case { plan, attacks: Vec::new() };
+        }
         Case { plan, attacks: nemesis::draw(stage, &mut random) }
     }
 

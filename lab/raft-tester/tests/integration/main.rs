@@ -137,9 +137,11 @@ fn long_values_are_quoted_where_they_differ() {
     }
 }
 
-/// Returns a node that has no keys but `z`, with `value`, and that responds to writes with `write`.
-fn server(write: Value, value: u64, state: Value) -> impl FnMut(&Value) -> Vec<String> {
+/// Returns a node that has a single key, and that responds to writes with `write`.
+fn server(write: Value, state: Value) -> impl FnMut(&Value) -> Vec<String> {
+    let mut value = 0;
     move |input| {
+        value = input["body"]["value"].as_u64().unwrap_or(value);
         let mut body = match input["body"]["type"].as_str() {
             Some("write") => write.clone(),
             Some("read") => json!({ "type": "read_ok", "value": value }),
@@ -154,7 +156,7 @@ fn server(write: Value, value: u64, state: Value) -> impl FnMut(&Value) -> Vec<S
 #[test]
 fn only_a_definite_error_promises_that_a_write_has_no_effect() {
     for (code, expected) in [(11, Some(Rule::Linearizability)), (13, None), (1000, None)] {
-        let node = server(json!({ "type": "error", "code": code }), 1, Value::Null);
+        let node = server(json!({ "type": "error", "code": code }), Value::Null);
         assert_eq!(rule(run("1 write n1 z, 2 read n1 z", None, node)), expected);
     }
 }
@@ -173,7 +175,7 @@ fn each_stage_requires_its_progress() {
     ] {
         let log = vec![json!({ "term": 1 }); 4];
         let state = json!({ "role": role, "term": 1, "commit_index": 4, "log": log });
-        assert_eq!(rule(run("", stage, server(write.clone(), 1, state))), expected, "{stage:?}");
+        assert_eq!(rule(run("", stage, server(write.clone(), state))), expected, "{stage:?}");
     }
 }
 
@@ -184,7 +186,7 @@ fn committed_entries_must_be_applied_in_the_end() {
             "role": "leader", "term": 1, "commit_index": 1, "log": [{ "term": 1 }],
             "last_applied": last_applied, "state_machine": {},
         });
-        let node = server(json!({ "type": "write_ok" }), 1, state);
+        let node = server(json!({ "type": "write_ok" }), state);
         assert_eq!(rule(run("", Some(Stage::Replication), node)), expected);
     }
 }

@@ -4,6 +4,9 @@
 //! strikes when they change: at a new leader, or at an entry that is half replicated. Each case has
 //! its own mix of attacks (A. Groce et al., *Swarm testing*, ISSTA 2012).
 
+mod clients;
+mod timers;
+
 use crate::cluster::Cluster;
 use crate::protocol::{NodeId, Role};
 use crate::random::Random;
@@ -23,46 +26,37 @@ pub(super) struct Attack {
     seed: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum Kind {
-    Repair,
-    Failover,
-    Partition,
-    Disturb,
-    Message,
-    Pause,
-    Election,
-    Requests,
-    Comeback,
-    Crash,
-    Interrupt,
-    Forward,
-    Reapply,
-    StaleRead,
-}
+type Kind = fn(&mut Nemesis<'_, '_>) -> Result<(), Violation>;
+
+const REPAIR: Kind = |it| it.repair();
+const REQUESTS: Kind = |it| it.await_leader().and_then(|()| it.send_requests());
 
 /// The kinds of attack, each with its first stage and its maximum weight.
-const KINDS: [(Kind, Stage, u64); 14] = [
-    (Kind::Repair, Stage::Election, 3),
-    (Kind::Failover, Stage::Election, 12),
-    (Kind::Partition, Stage::Election, 3),
-    (Kind::Disturb, Stage::Election, 3),
-    (Kind::Message, Stage::Election, 6),
-    (Kind::Pause, Stage::Election, 1),
-    (Kind::Election, Stage::Election, 5),
-    (Kind::Requests, Stage::Replication, 8),
-    (Kind::Comeback, Stage::Replication, 3),
-    (Kind::Crash, Stage::Persistence, 5),
-    (Kind::Interrupt, Stage::Persistence, 4),
-    (Kind::Forward, Stage::KeyValue, 2),
-    (Kind::Reapply, Stage::KeyValue, 6),
-    (Kind::StaleRead, Stage::KeyValue, 3),
+const KINDS: &[(Kind, Stage, u64)] = &[
+    (REPAIR, Stage::Election, 3),
+    (|it| it.fail_over(), Stage::Election, 12),
+    (|it| it.partition(), Stage::Election, 3),
+    (|it| it.disturb(), Stage::Election, 3),
+    (|it| it.hold_message(), Stage::Election, 6),
+    (|it| it.pause(), Stage::Election, 1),
+    (|it| it.contest_election(), Stage::Election, 5),
+    (|it| it.attack_timers(), Stage::Election, 1),
+    (REQUESTS, Stage::Replication, 8),
+    (|it| it.come_back(), Stage::Replication, 3),
+    (|it| it.nominate_lagging_node(), Stage::Replication, 2),
+    (|it| it.crash(), Stage::Persistence, 5),
+    (|it| it.interrupt(), Stage::Persistence, 4),
+    (|it| it.overtake_forwarded_write(), Stage::KeyValue, 2),
+    (|it| it.read_after_restart(), Stage::KeyValue, 6),
+    (|it| it.read_at_deposed_leader(), Stage::KeyValue, 3),
+    (|it| it.read_during_failover(), Stage::KeyValue, 3),
+    (|it| it.read_after_power_failure(), Stage::KeyValue, 2),
 ];
 
 /// Draws the attacks of a case.
 pub(super) fn draw(stage: Stage, random: &mut Random) -> Vec<Attack> {
-    let mut mix = vec![Kind::Repair, Kind::Requests];
-    for (kind, first_stage, weight) in KINDS {
+    let mut mix = vec![REPAIR, REQUESTS];
+    for &(kind, first_stage, weight) in KINDS {
         if stage >= first_stage && !random.one_in(3) {
             mix.extend((0..=random.below(weight)).map(|_| kind));
         }
@@ -76,22 +70,7 @@ impl Attack {
     pub(super) fn run(self, cluster: &mut Cluster<'_>, stage: Stage) -> Result<(), Violation> {
         let timeout_ms = cluster.capabilities.timeout_ms();
         let mut nemesis = Nemesis { cluster, stage, timeout_ms, random: Random(self.seed) };
-        match self.kind {
-            Kind::Repair => nemesis.repair(),
-            Kind::Failover => nemesis.fail_over(),
-            Kind::Partition => nemesis.partition(),
-            Kind::Disturb => nemesis.disturb(),
-            Kind::Message => nemesis.hold_message(),
-            Kind::Pause => nemesis.pause(),
-            Kind::Election => nemesis.contest_election(),
-            Kind::Requests => nemesis.await_leader().and_then(|()| nemesis.send_requests()),
-            Kind::Comeback => nemesis.come_back(),
-            Kind::Crash => nemesis.crash(),
-            Kind::Interrupt => nemesis.interrupt(),
-            Kind::Forward => nemesis.overtake_forwarded_write(),
-            Kind::Reapply => nemesis.read_after_restart(),
-            Kind::StaleRead => nemesis.read_at_deposed_leader(),
-        }?;
+        (self.kind)(&mut nemesis)?;
         nemesis.wait()
     }
 }
@@ -168,7 +147,7 @@ impl Nemesis<'_, '_> {
         if self.cluster.states.len() >= 5 && !self.random.one_in(3) {
             side.push(self.other_than(leader));
         }
-        self.cluster.apply(Action::Break(LinkFault::Cut, Links::Around(side)))?;
+        self.cut(Links::Around(side))?;
         Ok(leader)
     }
 
@@ -195,7 +174,7 @@ impl Nemesis<'_, '_> {
         if self.random.one_in(2) {
             self.cluster.apply(Action::Heal(Links::All))?;
         }
-        self.cluster.apply(Action::Break(LinkFault::Cut, links))
+        self.cut(links)
     }
 
     fn disturb(&mut self) -> Result<(), Violation> {
@@ -254,8 +233,7 @@ impl Nemesis<'_, '_> {
         if self.stage >= Stage::Persistence && self.random.one_in(2) {
             let term = self.cluster.states[voter.0].term;
             self.wait_for(1, |it| it.states[voter.0].term > term)?;
-            self.cluster.apply(Action::Crash(voter))?;
-            self.cluster.apply(Action::Start(voter))?;
+            self.restart(voter)?;
         }
         Ok(())
     }
@@ -275,12 +253,13 @@ impl Nemesis<'_, '_> {
                 _ => self.target(),
             };
             let operation = match self.random.below(5) {
-                0 | 1 if self.stage == Stage::KeyValue => Operation::Read,
-                2 if self.stage == Stage::KeyValue => Operation::Cas,
+                0 | 1 if self.stage >= Stage::KeyValue => Operation::Read,
+                2 if self.stage >= Stage::KeyValue => Operation::Cas,
+                _ if self.random.one_in(10) => Operation::WriteZero,
                 _ => Operation::Write,
             };
             // Concurrent reads need few keys to conflict. Final reads need many to see a loss.
-            let keys = if self.stage == Stage::KeyValue { 2 } else { 6 };
+            let keys = if self.stage >= Stage::KeyValue { 2 } else { 6 };
             let key = char::from(b'a' + self.random.below(keys) as u8);
             self.cluster.apply(Action::Request(node, operation, key))?;
             if operation == Operation::Cas {
@@ -290,75 +269,15 @@ impl Nemesis<'_, '_> {
         Ok(())
     }
 
-    /// Writes at a follower whose messages are duplicated, and then at the leader. A read shows
-    /// whether a copy of the first write has taken effect after the second.
-    fn overtake_forwarded_write(&mut self) -> Result<(), Violation> {
-        self.await_leader()?;
-        let leader = self.leader();
-        let follower = self.other_than(leader);
-        self.duplicate((follower, leader))?;
-        self.cluster.apply(Action::Request(follower, Operation::Write, 'a'))?;
-        self.sleep(self.timeout_ms / 3)?;
-        self.cluster.apply(Action::Request(leader, Operation::Write, 'a'))?;
-        self.sleep(self.timeout_ms)?;
-        let reader = self.any_node();
-        self.cluster.apply(Action::Request(reader, Operation::Read, 'a'))
-    }
-
-    /// Commits two compare-and-sets, and reads at a node that has restarted since. That shows a
-    /// snapshot whose data is ahead of its index; plain writes could be applied again without harm.
-    fn read_after_restart(&mut self) -> Result<(), Violation> {
-        self.repair()?;
-        self.await_leader()?;
-        let leader = self.leader();
-        // The final write makes every node store its state once more.
-        let rounds =
-            [(Operation::Read, 'b', 1), (Operation::Cas, 'b', 2), (Operation::Write, 'a', 1)];
-        for (operation, key, count) in rounds {
-            for _ in 0..count {
-                self.cluster.apply(Action::Request(leader, operation, key))?;
-            }
-            self.sleep(self.timeout_ms / 3)?;
-        }
-        let node = self.any_node();
-        self.cluster.apply(Action::Crash(node))?;
-        self.cluster.apply(Action::Start(node))?;
+    /// Lets a node campaign that lacks an entry, before the other followers know it is committed.
+    fn nominate_lagging_node(&mut self) -> Result<(), Violation> {
+        let leader = self.settle()?;
+        let node = self.other_than(leader);
+        self.cut(Links::Between(leader, node))?;
+        self.complete(leader, Operation::Write, 'a')?;
+        self.cut(Links::Around(vec![leader]))?;
         self.time_out(node)?;
-        self.sleep(self.timeout_ms / 4)?;
-        self.cluster.apply(Action::Request(node, Operation::Read, 'b'))
-    }
-
-    /// Reads at a deposed leader, which then receives a reply from before the read. That reply
-    /// must not confirm its leadership (thesis §6.4), even after a duplicate of an earlier read.
-    fn read_at_deposed_leader(&mut self) -> Result<(), Violation> {
-        self.repair()?;
-        self.await_leader()?;
-        // Lets a new leader commit an entry of its term, without which it serves no reads.
-        self.sleep(self.timeout_ms / 3)?;
-        let leader = self.leader();
-        let follower = self.other_than(leader);
-        let link = (follower, leader);
-        self.duplicate(link)?;
-        self.cluster.apply(Action::Request(follower, Operation::Read, 'a'))?;
-        self.hold_newest(link, self.timeout_ms)?;
-        self.cluster.apply(Action::Heal(Links::One(link)))?;
-
-        // A forwarded read has arrived by then, so the next message is a reply.
-        self.sleep(self.timeout_ms / 16)?;
-        let count = self.cluster.network.in_flight_on(link);
-        self.wait_for(1, |it| it.network.in_flight_on(link) > count)?;
-        self.hold_newest(link, 2 * self.timeout_ms)?;
-        // The other followers confirm the first read.
-        self.sleep(self.timeout_ms / 8)?;
-
-        self.cluster.apply(Action::Break(LinkFault::Cut, Links::Around(vec![leader])))?;
-        self.await_successor(leader, true)?;
-        let successor = self.leader();
-        self.cluster.apply(Action::Request(successor, Operation::Write, 'a'))?;
-        self.sleep(self.timeout_ms / 3)?;
-        self.cluster.apply(Action::Request(leader, Operation::Read, 'a'))?;
-        self.cluster.apply(Action::Heal(Links::One(link)))?;
-        self.sleep(2 * self.timeout_ms)
+        self.await_successor(leader, false)
     }
 
     fn crash(&mut self) -> Result<(), Violation> {
@@ -377,6 +296,32 @@ impl Nemesis<'_, '_> {
         let node = self.any_node();
         let lines = self.random.one_in(3).then(|| 1 + self.random.below(4) as usize);
         self.cluster.apply(Action::Interrupt(node, lines))
+    }
+
+    // ---- Parts of attacks -----------------------------------------------------------------------
+
+    /// Repairs all faults, lets the leader commit an entry of its term, and returns it.
+    fn settle(&mut self) -> Result<NodeId, Violation> {
+        self.repair()?;
+        self.await_leader()?;
+        self.sleep(self.timeout_ms / 3)?;
+        Ok(self.leader())
+    }
+
+    fn cut(&mut self, links: Links) -> Result<(), Violation> {
+        self.cluster.apply(Action::Break(LinkFault::Cut, links))
+    }
+
+    fn restart(&mut self, node: NodeId) -> Result<(), Violation> {
+        self.cluster.apply(Action::Crash(node))?;
+        self.cluster.apply(Action::Start(node))
+    }
+
+    /// Sends a request, and returns as soon as it has been served, or after an election timeout.
+    fn complete(&mut self, node: NodeId, operation: Operation, key: char) -> Result<(), Violation> {
+        let count = self.cluster.clients.count();
+        self.cluster.apply(Action::Request(node, operation, key))?;
+        self.wait_for(1, |it| it.clients.is_served_after(count))
     }
 
     // ---- Faults that a program can opt out of ---------------------------------------------------
