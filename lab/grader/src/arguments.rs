@@ -42,9 +42,12 @@ pub enum Command {
         Examples:\n  tenure lab test --stage election -- python3 raft.py\n  \
         tenure lab test -- tenure lab node --mistake commit-old-terms")]
 pub struct TestArguments {
-    /// The stages to run [default: all]
+    /// The stages to run [default: election to kv]
     #[arg(long = "stage", value_name = "NAME", value_delimiter = ',', value_parser = stage())]
     pub(crate) stages: Vec<Stage>,
+    /// Run all stages, including the optional sessions, availability and membership
+    #[arg(long, conflicts_with_all = ["stages", "scripts"])]
+    pub(crate) all_stages: bool,
     /// The number of seeds for each stage
     #[arg(long, value_name = "N", default_value_t = 300, value_parser = positive())]
     pub(crate) seeds: u32,

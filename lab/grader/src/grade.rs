@@ -35,8 +35,10 @@ impl Test {
 
 fn select(arguments: &TestArguments) -> anyhow::Result<Vec<Test>> {
     if arguments.scripts.is_empty() {
-        let is_selected =
-            |stage: &Stage| arguments.stages.is_empty() || arguments.stages.contains(stage);
+        let is_selected = |stage: &Stage| match arguments.stages[..] {
+            [] => arguments.all_stages || !stage.is_optional(),
+            _ => arguments.stages.contains(stage),
+        };
         return Ok(Stage::ALL.into_iter().filter(is_selected).map(Test::Stage).collect());
     }
     let read = |path: &PathBuf| {

@@ -67,5 +67,6 @@ pub(crate) fn group_of(switch: Switch) -> &'static str {
         Stage::Replication => "Log replication",
         Stage::Persistence => "Persistence",
         Stage::Snapshots | Stage::KeyValue => "Snapshots and reads",
+        Stage::Sessions | Stage::Availability | Stage::Membership => "Extensions",
     }
 }

@@ -35,7 +35,7 @@ pub use program::{Program, ProgramError};
 pub use protocol::NodeId;
 pub use random::Random;
 pub use rule::{Rule, Violation};
-pub use script::{Action, Link, LinkFault, Links, Operation, Step, parse_script};
+pub use script::{Action, Change, Link, LinkFault, Links, Operation, Step, parse_script};
 pub use search::{Case, Run, compare_runs, shrink};
 pub use stage::Stage;
 pub use trace::{

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::protocol::quote;
 use crate::rule::Rule;
-use crate::script::{Step, parse_script};
+use crate::script::{Action, Step, parse_script};
 use crate::stage::Stage;
 
 /// The maximum number of nodes.
@@ -25,6 +25,8 @@ pub struct Plan {
     pub stage: Stage,
     /// The number of nodes.
     pub nodes: usize,
+    /// The number of nodes that are voters at first, in the stage `membership`; `None` for all.
+    pub voters: Option<usize>,
     /// The seed of the network's and the nodes' random numbers.
     pub seed: u64,
     /// The number of applied entries at which a node is to compact its log; `None` for never.
@@ -50,6 +52,7 @@ impl Plan {
         Plan {
             stage: Stage::KeyValue,
             nodes,
+            voters: None,
             seed,
             snapshot_entries: None,
             disks: Vec::new(),
@@ -95,6 +98,9 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Plan { stage, nodes, seed, length_ms, ending, .. } = self;
         write!(f, "stage {}, nodes {nodes}, seed {seed}, length_ms {length_ms}", stage.name())?;
+        if let Some(count) = self.voters {
+            write!(f, ", voters {count}")?;
+        }
         if let Some(count) = self.snapshot_entries {
             write!(f, ", snapshot_entries {count}")?;
         }
@@ -123,6 +129,15 @@ impl FromStr for Plan {
         }
         plan.steps = parse_script(&steps.join("\n"), plan.nodes)?;
         plan.length_ms = plan.steps.iter().map(|step| step.at_ms).fold(plan.length_ms, u64::max);
+        let is_admin = |step: &Step| matches!(step.action, Action::Admin(..));
+        if plan.stage != Stage::Membership
+            && (plan.voters.is_some() || plan.steps.iter().any(is_admin))
+        {
+            return Err("voters, changes and transfers need “stage membership”".to_owned());
+        }
+        if plan.voters > Some(plan.nodes) {
+            return Err("there are more voters than nodes".to_owned());
+        }
         Ok(plan)
     }
 }
@@ -138,6 +153,7 @@ fn set(plan: &mut Plan, setting: &str) -> Result<(), String> {
     match name {
         "stage" => plan.stage = Stage::named(value).ok_or("unknown stage")?,
         "nodes" => plan.nodes = number(1..=MAX_NODES as u64)? as usize,
+        "voters" => plan.voters = Some(number(1..=MAX_NODES as u64)? as usize),
         "seed" => plan.seed = number(0..=u64::MAX)?,
         "length_ms" => plan.length_ms = number(0..=u32::MAX.into())?,
         "snapshot_entries" => plan.snapshot_entries = Some(number(1..=1_000)?),

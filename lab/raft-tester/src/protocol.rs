@@ -14,6 +14,10 @@ use serde_json::value::RawValue;
 pub const VERSION: u64 = 1;
 /// The address of the tester, as the source of ticks and the destination of `store` and `idle`.
 pub const TESTER: &str = "lab";
+/// The client that sends `init`, membership changes and leadership transfers.
+pub(crate) const ADMINISTRATOR: &str = "c0";
+/// Maelstrom's codes for a request that has had no effect, and never will.
+pub(crate) const DEFINITE_ERRORS: [u64; 9] = [1, 10, 11, 12, 14, 20, 21, 22, 30];
 /// The maximum length of a quotation from a node's output, in characters.
 const MAX_QUOTE: usize = 240;
 
@@ -138,7 +142,27 @@ pub struct Configuration {
     pub learners: BTreeSet<NodeId>,
 }
 
+impl fmt::Display for Configuration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts = [
+            ("voters", &self.voters),
+            (", old voters", &self.old_voters),
+            (", learners", &self.learners),
+        ];
+        for (label, nodes) in parts.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
+            f.write_str(label)?;
+            nodes.iter().try_for_each(|node| write!(f, " {node}"))?;
+        }
+        Ok(())
+    }
+}
+
 impl Configuration {
+    /// Returns the voters, old and new, and the learners.
+    pub fn members(&self) -> BTreeSet<NodeId> {
+        self.voters.iter().chain(&self.old_voters).chain(&self.learners).copied().collect()
+    }
+
     /// Returns the configuration whose voters are the first `count` nodes.
     pub(crate) fn of_first(count: usize) -> Configuration {
         Configuration { voters: (0..count).map(NodeId).collect(), ..Configuration::default() }
@@ -220,6 +244,7 @@ pub(crate) struct ReportedState {
     pub(crate) log: Option<Vec<ReportedEntry>>,
     pub(crate) next_index: Option<BTreeMap<NodeId, u64>>,
     pub(crate) match_index: Option<BTreeMap<NodeId, u64>>,
+    pub(crate) configuration: Option<Configuration>,
 }
 
 #[derive(Deserialize)]

@@ -41,6 +41,8 @@ pub enum Rule {
     ElectionTimer,
     /// The remedy for split votes (paper §5.2).
     RandomizedTimeout,
+    /// The meaning of a membership change (paper §6).
+    Membership,
     /// Progress after the repair of all faults.
     Liveness,
     /// The bound on the length of the log (paper §7).
@@ -74,7 +76,7 @@ impl Rule {
 
     /// The rules of figure 2, from which the guarantees follow. A bug violates them sooner and
     /// more often than it violates a guarantee.
-    pub const INVARIANTS: [Rule; 13] = [
+    pub const INVARIANTS: [Rule; 14] = [
         Rule::OneVotePerTerm,
         Rule::MajorityVote,
         Rule::MonotonicTerm,
@@ -88,6 +90,7 @@ impl Rule {
         Rule::NewerTerm,
         Rule::ElectionTimer,
         Rule::RandomizedTimeout,
+        Rule::Membership,
     ];
 
     /// The rules about progress, and its cost.
@@ -177,6 +180,10 @@ impl Rule {
             Rule::RandomizedTimeout => (
                 "Randomized Timeout",
                 "A node draws a new random timeout for each election (§5.2).",
+            ),
+            Rule::Membership => (
+                "Membership",
+                "The log determines the configuration, which changes exactly as requested (§6).",
             ),
             Rule::Liveness => (
                 "Liveness",

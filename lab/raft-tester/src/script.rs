@@ -5,6 +5,8 @@ use std::fmt;
 
 use crate::protocol::{NodeId, quote};
 
+const UNKNOWN_VERB: &str = "unknown verb, or wrong number of arguments";
+
 /// A directed link: the sender and the receiver.
 pub type Link = (NodeId, NodeId);
 
@@ -45,6 +47,48 @@ pub enum Action {
     Hold(Link, usize, u64),
     /// Sends a client's request for a key to a node.
     Request(NodeId, Operation, char),
+    /// Repeats the latest write or compare-and-set of a key whose outcome is unknown, at a node.
+    Retry(NodeId, char),
+    /// Sends an administrator's request to the first node, about the second.
+    Admin(NodeId, Change, NodeId),
+}
+
+/// The kind of an administrator's request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Change {
+    /// Adds a voter, or promotes a learner.
+    AddVoter,
+    /// Adds a learner, or demotes a voter.
+    AddLearner,
+    /// Removes a voter or a learner.
+    Remove,
+    /// Transfers the leadership.
+    Transfer,
+}
+
+impl Change {
+    pub(crate) const ALL: [Change; 4] =
+        [Change::AddVoter, Change::AddLearner, Change::Remove, Change::Transfer];
+
+    /// Returns the type of the request, which is also its verb in a script.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Change::AddVoter => "add_voter",
+            Change::AddLearner => "add_learner",
+            Change::Remove => "remove",
+            Change::Transfer => "transfer",
+        }
+    }
+
+    /// Returns a phrase that follows the word "to".
+    pub(crate) fn describe(self, node: NodeId) -> String {
+        match self {
+            Change::AddVoter => format!("make {node} a voter"),
+            Change::AddLearner => format!("make {node} a learner"),
+            Change::Remove => format!("remove {node}"),
+            Change::Transfer => format!("transfer the leadership to {node}"),
+        }
+    }
 }
 
 /// The kind of a client's request.
@@ -128,7 +172,12 @@ impl Action {
     pub fn is_fault(&self) -> bool {
         !matches!(
             self,
-            Action::Start(_) | Action::Resume(_) | Action::Heal(_) | Action::Request(..)
+            Action::Start(_)
+                | Action::Resume(_)
+                | Action::Heal(_)
+                | Action::Request(..)
+                | Action::Retry(..)
+                | Action::Admin(..)
         )
     }
 
@@ -156,6 +205,12 @@ impl Action {
             Action::Drop((from, to), _) => format!("a message from {from} to {to} is dropped"),
             Action::Hold((from, to), _, ms) => {
                 format!("a message from {from} to {to} is delayed by {ms} ms")
+            }
+            Action::Retry(node, key) => {
+                format!("a client repeats its request for the key {key} at {node}")
+            }
+            Action::Admin(node, change, target) => {
+                format!("the administrator asks {node} to {}", change.describe(*target))
             }
             Action::Request(node, operation, key) => {
                 let verb = match operation {
@@ -223,7 +278,13 @@ impl Action {
                 Action::Request(node(name)?, Operation::Read, key(word)?)
             }
             ["cas", name, word] => Action::Request(node(name)?, Operation::Cas, key(word)?),
-            _ => return Err("unknown verb, or wrong number of arguments".to_owned()),
+            ["retry", name, word] => Action::Retry(node(name)?, key(word)?),
+            [verb, name, target] => {
+                let change = Change::ALL.into_iter().find(|change| change.name() == verb);
+                let change = change.ok_or(UNKNOWN_VERB)?;
+                Action::Admin(node(name)?, change, node(target)?)
+            }
+            _ => return Err(UNKNOWN_VERB.to_owned()),
         })
     }
 }
@@ -277,6 +338,8 @@ impl fmt::Display for Action {
             Action::Heal(links) => write!(f, "heal{}", arguments(links)),
             Action::Drop((from, to), nth) => write!(f, "drop {from}>{to} {nth}"),
             Action::Hold((from, to), nth, ms) => write!(f, "hold {from}>{to} {nth} {ms}"),
+            Action::Retry(node, key) => write!(f, "retry {node} {key}"),
+            Action::Admin(node, change, target) => write!(f, "{} {node} {target}", change.name()),
             Action::Request(node, Operation::WriteZero, key) => write!(f, "write {node} {key} 0"),
             Action::Request(node, operation, key) => write!(f, "{} {node} {key}", verb(operation)),
         }

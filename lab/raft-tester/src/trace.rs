@@ -276,7 +276,7 @@ pub enum EventKind {
     Client,
     /// A fault begins.
     Fault,
-    /// A fault is repaired.
+    /// A fault is repaired, or the administrator sends a request.
     Repair,
 }
 

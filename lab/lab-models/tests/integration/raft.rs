@@ -43,7 +43,11 @@ fn each_safety_rule_is_checked() {
 #[test]
 fn the_correct_model_passes_and_each_run_replays_from_its_script() {
     let program = &mut PaperRaft::new(&[]);
-    for (stage, seed) in Stage::ALL.into_iter().flat_map(|stage| [(stage, 1), (stage, 2)]) {
+    for (stage, seed) in Stage::ALL
+        .into_iter()
+        .filter(|it| !it.is_optional())
+        .flat_map(|stage| [(stage, 1), (stage, 2)])
+    {
         let run = Case::new(stage, seed, &[]).run(program);
         assert_eq!(run.trace.violation, None, "{stage:?} {seed}");
         let replay = play(program, &run.plan.to_string().parse().unwrap());

@@ -1,6 +1,7 @@
 //! The clients of Maelstrom's workload `lin-kv`, and the check of their history.
 //!
-//! A client never retries a request, and waits for its response until the run ends.
+//! A client has one request at a time. It waits for the outcome until the run ends, and repeats the
+//! request only when a step says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,7 +9,7 @@ use std::fmt;
 use serde_json::json;
 use tenure_linearizability::{History, Model, OpId, Verdict, check};
 
-use crate::protocol::{NodeId, Response};
+use crate::protocol::{DEFINITE_ERRORS, NodeId, Response};
 use crate::rule::{Finding, Rule};
 use crate::script::Operation;
 use crate::trace::Request;
@@ -17,8 +18,6 @@ use crate::trace::Request;
 const MAX_SEARCH_STEPS: u64 = 1_000_000;
 const KEY_DOES_NOT_EXIST: u64 = 20;
 const PRECONDITION_FAILED: u64 = 22;
-/// Maelstrom's codes for a request that has had no effect, and never will.
-const DEFINITE_ERRORS: [u64; 9] = [1, 10, 11, 12, 14, 20, 21, 22, 30];
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Command {
@@ -95,6 +94,8 @@ struct Call {
     id: OpId,
     outcome: Option<Outcome>,
     record: Request,
+    body: String,
+    is_repeated: bool,
 }
 
 impl Call {
@@ -165,8 +166,36 @@ impl Clients {
         self.clock += 1;
         let id = self.histories.entry(key).or_default().invoke(client, command, self.clock);
         let record = Request { node, text: text.clone(), sent_ms, response: None };
-        self.calls.push(Call { client, key, command, id, outcome: None, record });
+        self.calls.push(Call {
+            client,
+            key,
+            command,
+            id,
+            outcome: None,
+            record,
+            body: body.to_string(),
+            is_repeated: false,
+        });
         (format!("c{client}"), body.to_string(), text)
+    }
+
+    /// Returns the position of the latest write or compare-and-set of `key` without an outcome.
+    pub(crate) fn last_open(&self, key: char) -> Option<usize> {
+        self.calls.iter().rposition(|call| {
+            call.key == key
+                && call.command != Command::Read
+                && matches!(call.outcome, None | Some(Outcome::Unknown(_)))
+        })
+    }
+
+    /// Repeats the request at [`Clients::last_open`]. The result is as for a new request.
+    pub(crate) fn retry(&mut self, key: char) -> Option<(String, String, String)> {
+        let position = self.last_open(key)?;
+        let call = &mut self.calls[position];
+        call.is_repeated = true;
+        call.outcome = None;
+        call.record.response = None;
+        Some((format!("c{}", call.client), call.body.clone(), call.record.text.clone()))
     }
 
     /// Fails with the reason if `response` is not a possible response to a request.
@@ -207,7 +236,9 @@ impl Clients {
     ) -> Option<String> {
         let outcome = self.outcome_of(response).expect("the response was validated");
         let call = &mut self.calls[response.in_reply_to - 1];
-        if call.outcome.is_some() {
+        // The failure of one attempt says nothing about the others.
+        let is_failure = matches!(outcome, Outcome::Refused(_) | Outcome::Unknown(_));
+        if call.outcome.is_some() || (call.is_repeated && is_failure) {
             return None;
         }
         call.outcome = Some(outcome);

@@ -3,6 +3,7 @@
 mod clients;
 mod elections;
 mod logs;
+mod membership;
 mod state_machines;
 mod timers;
 
@@ -11,6 +12,8 @@ use std::sync::Arc;
 pub(crate) use clients::Clients;
 use elections::Elections;
 use logs::Logs;
+use membership::Membership;
+pub(crate) use membership::place_of;
 use state_machines::StateMachines;
 pub(crate) use timers::Activity;
 use timers::Timers;
@@ -25,6 +28,7 @@ pub(crate) struct Checkers {
     elections: Elections,
     logs: Logs,
     state_machines: StateMachines,
+    pub(crate) membership: Membership,
     pub(crate) timers: Timers,
 }
 
@@ -35,8 +39,12 @@ impl Checkers {
             self.elections.check(change, &mut findings);
             self.logs.check(change, &mut findings);
             self.state_machines.check(change, &mut findings);
+            findings.extend(self.membership.check(change));
         }
-        self.timers.check(change, activity, &mut findings);
+        // With membership changes, programs differ in which nodes campaign, and whom they ignore.
+        if change.has_fixed_members {
+            self.timers.check(change, activity, &mut findings);
+        }
         findings
     }
 }
@@ -52,6 +60,7 @@ pub(crate) struct Transition<'a> {
     /// The latest states of all nodes, including `after` and those of nodes that are down.
     pub(crate) states: &'a [Arc<NodeState>],
     pub(crate) capabilities: &'a Capabilities,
+    pub(crate) has_fixed_members: bool,
 }
 
 impl Transition<'_> {
@@ -74,6 +83,11 @@ impl Transition<'_> {
 
     /// Returns the configurations under which the node may have decided in this step.
     pub(crate) fn electorate(&self) -> Electorate {
+        // A follower is the first to report a commit if its leader crashed during that step.
+        let leads = self.before.role == Role::Leader || self.after.role == Role::Leader;
+        if !self.has_fixed_members && (self.is_restart || !leads) {
+            return Electorate(Vec::new());
+        }
         Electorate(vec![
             Arc::clone(&self.before.configuration),
             Arc::clone(&self.after.configuration),

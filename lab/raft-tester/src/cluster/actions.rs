@@ -1,7 +1,7 @@
 //! Executes faults, repairs and client requests.
 
 use super::{Cluster, CrashPoint};
-use crate::protocol::NodeId;
+use crate::protocol::{ADMINISTRATOR, NodeId};
 use crate::random::Random;
 use crate::rule::{Rule, Violation};
 use crate::script::{Action, Link, LinkFault, Links, Step};
@@ -46,13 +46,35 @@ impl Cluster<'_> {
                 self.record_message_fault(kind, link, &format!("delayed by {ms} ms"));
             }
             Action::Request(node, operation, key) => {
-                let (client, body, text) = self.clients.request(self.now_ms, node, operation, key);
-                let text = format!("{client} sends “{text}” to {node}");
-                self.record_event(Some(node), EventKind::Client, text);
-                self.deliver(node, &client, &body)?;
+                let request = self.clients.request(self.now_ms, node, operation, key);
+                self.send_request(node, "sends", request)?;
+            }
+            Action::Retry(node, key) => {
+                if let Some(request) = self.clients.retry(key) {
+                    self.send_request(node, "resends", request)?;
+                }
+            }
+            Action::Admin(node, change, target) => {
+                let body = self.checkers.membership.request(change, target);
+                self.record_event(Some(node), EventKind::Repair, text);
+                self.deliver(node, ADMINISTRATOR, &body)?;
             }
         }
         Ok(())
+    }
+
+    fn send_request(
+        &mut self,
+        node: NodeId,
+        verb: &str,
+        (client, body, text): (String, String, String),
+    ) -> Result<(), Violation> {
+        self.record_event(
+            Some(node),
+            EventKind::Client,
+            format!("{client} {verb} “{text}” to {node}"),
+        );
+        self.deliver(node, &client, &body)
     }
 
     pub(super) fn crash(&mut self, node: NodeId, mut description: String) {

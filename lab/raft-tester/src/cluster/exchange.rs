@@ -7,9 +7,12 @@ use serde_json::json;
 use super::{Cluster, CrashPoint, narration};
 use crate::checkers::Activity;
 use crate::program::ProgramError;
-use crate::protocol::{NodeId, Output, ReportedState, Role, VERSION, kind_of, quote};
+use crate::protocol::{
+    ADMINISTRATOR, NodeId, Output, ReportedState, Role, VERSION, kind_of, quote,
+};
 use crate::random::Random;
 use crate::rule::{Rule, Violation};
+use crate::stage::Stage;
 use crate::trace::{Entry, EventKind, Exchange, Health, Message, NodeState};
 
 /// The maximum number of output lines for one input.
@@ -45,14 +48,14 @@ impl Cluster<'_> {
             self.record_event(Some(node), EventKind::Repair, format!("{node} restarts"));
         }
         self.set_health(node, Health::Up);
-        self.exchange(node, "c0", &self.init(node))
+        self.exchange(node, ADMINISTRATOR, &self.init(node))
     }
 
     /// Starts the spare instance from the durable part of a node's disk, and returns its state. The
     /// rest of its output has no effect.
     pub(super) fn start_spare(&mut self, node: NodeId) -> Result<Option<NodeState>, Violation> {
         let mut record =
-            Exchange { first_line: 1, ..self.new_exchange(node, "c0", &self.init(node)) };
+            Exchange { first_line: 1, ..self.new_exchange(node, ADMINISTRATOR, &self.init(node)) };
         // The limit is on what the trace keeps.
         let output_bytes = self.output_bytes;
         let result = self.read_output(NodeId::SPARE, &mut record);
@@ -72,9 +75,10 @@ impl Cluster<'_> {
         // A seed of 31 bits fits the integers of every language.
         let seed = Random::keyed(&[self.plan.seed, node.0 as u64, machine.starts]).below(1 << 31);
         format!(
-            "{{\"type\":\"init\",\"msg_id\":1,\"node_id\":\"{node}\",\"node_ids\":{},\
+            "{{\"type\":\"init\",\"msg_id\":1,\"node_id\":\"{node}\",\"node_ids\":{},\"voters\":{},\
              \"lockstep\":{VERSION},\"seed\":{seed},\"snapshot_entries\":{},\"stored\":{}}}",
             json!(node_ids),
+            json!(self.first_configuration.voters),
             json!(self.plan.snapshot_entries),
             serde_json::to_string(&machine.storage.durable).expect("a disk is JSON")
         )
@@ -207,6 +211,9 @@ impl Cluster<'_> {
                     let wake_ms = idle.wake.map(|wake| u64::from(wake.ceil() as u32));
                     return Ok(StepOutput { effects, wake_ms, state });
                 }
+                Output::Response(ref response) if response.client == ADMINISTRATOR => {
+                    self.checkers.membership.validate(response).map_err(invalid)?;
+                }
                 Output::Response(ref response) => {
                     self.clients.validate(response).map_err(invalid)?;
                 }
@@ -216,8 +223,20 @@ impl Cluster<'_> {
         }
     }
 
-    fn state_after(&self, base: &NodeState, report: ReportedState) -> Result<NodeState, String> {
-        base.updated(report, Arc::clone(&self.first_configuration))
+    fn state_after(
+        &self,
+        base: &NodeState,
+        mut report: ReportedState,
+    ) -> Result<NodeState, String> {
+        if self.plan.stage != Stage::Membership {
+            return base.updated(report, Arc::clone(&self.first_configuration));
+        }
+        let configuration =
+            report.configuration.take().ok_or("in this stage, a state needs a configuration")?;
+        if let Some(node) = configuration.members().iter().find(|it| it.0 >= self.plan.nodes) {
+            return Err(format!("this cluster has no node {node}"));
+        }
+        base.updated(report, Arc::new(configuration))
     }
 
     fn check_limits(&self, earlier_lines: usize, line: &str) -> Result<(), ProgramError> {
@@ -295,7 +314,11 @@ impl Cluster<'_> {
                     self.network.send(message, &self.capabilities);
                 }
                 Output::Response(response) => {
-                    let text = self.clients.on_response(now_ms, node, &response, &mut findings);
+                    let text = if response.client == ADMINISTRATOR {
+                        self.checkers.membership.on_response(node, &response)
+                    } else {
+                        self.clients.on_response(now_ms, node, &response, &mut findings)
+                    };
                     if let Some(text) = text {
                         self.record_event(Some(node), EventKind::Client, text);
                     }

@@ -5,6 +5,7 @@ mod durability;
 mod exchange;
 mod narration;
 mod network;
+mod optional;
 mod recovery;
 mod steady;
 mod storage;
@@ -16,7 +17,7 @@ use crate::plan::Plan;
 use crate::program::Program;
 use crate::protocol::{Capabilities, Configuration, NodeId, Role, TESTER};
 use crate::rule::{Finding, Rule, Violation};
-use crate::script::{Action, Step};
+use crate::script::{Action, Change, Step};
 use crate::stage::Stage;
 use crate::trace::{Event, EventKind, Health, NodeState, StateChange, Trace};
 use network::Network;
@@ -62,7 +63,7 @@ pub(crate) struct Cluster<'a> {
     program: &'a mut dyn Program,
     plan: &'a Plan,
     machines: Vec<Machine>,
-    checkers: Checkers,
+    pub(crate) checkers: Checkers,
     pub(crate) clients: Clients,
     first_configuration: Arc<Configuration>,
     /// The highest commit index whose durability has been checked.
@@ -95,7 +96,9 @@ impl Cluster<'_> {
             machines: (0..plan.nodes).map(machine).collect(),
             checkers: Checkers::default(),
             clients: Clients::default(),
-            first_configuration: Arc::new(Configuration::of_first(plan.nodes)),
+            first_configuration: Arc::new(Configuration::of_first(
+                plan.voters.unwrap_or(plan.nodes),
+            )),
             durable_index: 0,
             output_bytes: 0,
             stderr_bytes: 0,
@@ -143,12 +146,15 @@ impl Cluster<'_> {
 
     fn exemptions(&self) -> Vec<&'static str> {
         let states = || self.trace.states.iter().map(|change| &change.state);
-        let lacks_matches =
-            self.plan.nodes > 1 && states().all(|state| state.match_index.is_empty());
+        let lacks_matches = states().all(|state| state.configuration.voters.len() != 1)
+            && states().all(|state| state.match_index.is_empty());
         let lacks_machines = states().all(|state| state.state_machine.is_none());
+        let unsupported = &self.checkers.membership.unsupported;
         let exemptions = [
             ("declares ordered_links", self.capabilities.ordered_links),
             ("declares steady_clock", self.capabilities.steady_clock),
+            ("has no learners", unsupported.contains(&Change::AddLearner)),
+            ("has no transfers", unsupported.contains(&Change::Transfer)),
             ("reports no state", !self.has_states()),
             ("reports no voted_for", states().all(|state| state.voted_for.is_none())),
             ("reports no match_index", lacks_matches && self.plan.stage >= Stage::Replication),
@@ -225,6 +231,17 @@ impl Cluster<'_> {
         self.nodes().filter(|node| self.health(*node) == Health::Up).collect()
     }
 
+    /// Returns the leader's configuration, or else that of the node that has committed most.
+    pub(crate) fn configuration(&self) -> &Configuration {
+        let furthest = || self.nodes().max_by_key(|node| self.states[node.0].commit_index);
+        let reported = self.leader().or_else(furthest).map(|it| &self.states[it.0].configuration);
+        reported.filter(|it| !it.voters.is_empty()).unwrap_or(&self.first_configuration)
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> + use<> {
+        self.configuration().members().into_iter()
+    }
+
     /// Whether the program reports its state, which is optional.
     pub(crate) fn has_states(&self) -> bool {
         self.machines.iter().any(|machine| machine.has_reported)
@@ -252,6 +269,7 @@ impl Cluster<'_> {
             node,
             before,
             after: &states[node.0],
+            has_fixed_members: self.plan.stage != Stage::Membership,
             is_restart,
             states,
             capabilities,

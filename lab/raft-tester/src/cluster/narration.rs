@@ -70,6 +70,9 @@ fn log_changes(change: &Transition<'_>) -> Vec<String> {
     if after.snapshot_index != before.snapshot_index {
         texts.push(format!("{node} has a snapshot up to entry {}", after.snapshot_index));
     }
+    if after.configuration != before.configuration {
+        texts.push(format!("{node} has the configuration “{}”", after.configuration));
+    }
     texts
 }
 

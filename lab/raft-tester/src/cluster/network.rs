@@ -66,7 +66,7 @@ impl Network {
             self.messages.push(message);
             return;
         }
-        // Clients do not retry, so a node need not recognize a request that it has seen before.
+        // Without sessions, a node need not recognize a request that it has seen before.
         let may_duplicate = message.client.is_none() && self.in_flight.len() < CONGESTION;
         let duplicate = (has(LinkFault::Double) && may_duplicate).then(|| {
             let limit_ms = if random.one_in(2) { delay_ms } else { timeout_ms };

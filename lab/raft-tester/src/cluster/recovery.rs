@@ -11,7 +11,7 @@ use crate::trace::Health;
 
 /// The time for each kind of progress, in election timeouts. A leader that decrements nextIndex
 /// only once for each heartbeat must pass.
-const DEADLINE_TIMEOUTS: u64 = 40;
+pub(super) const DEADLINE_TIMEOUTS: u64 = 40;
 /// The time for which a leader must stay, in election timeouts.
 const STABLE_TIMEOUTS: u64 = 2;
 /// The key of this phase's writes. Scripts do not use it, so no write here hides a lost write.
@@ -22,21 +22,31 @@ impl Cluster<'_> {
         if self.plan.ending == Ending::Stop {
             return Ok(());
         }
-        if self.plan.stage == Stage::Election && !self.has_states() {
+        if (self.plan.stage == Stage::Election || self.plan.stage.is_optional())
+            && !self.has_states()
+        {
             let cause = "n1 has sent no idle with a state, without which no leader can be seen";
             return Err(self.violation(Rule::Protocol, cause.to_owned()));
+        }
+        if self.plan.stage == Stage::Availability {
+            self.await_connected_majority()?;
         }
         if !self.network.faults.is_empty() {
             self.apply(Action::Heal(Links::All))?;
         }
-        self.revive(self.quorum_size())?;
+        // After an interrupted membership change, it is not known which nodes are a quorum.
+        let needs_all = self.plan.stage == Stage::Membership;
+        self.revive(if needs_all { self.plan.nodes } else { self.quorum_size() })?;
         if self.running().len() < self.plan.nodes {
             self.await_progress()?;
             self.revive(self.plan.nodes)?;
         }
         self.await_progress()?;
-        if self.plan.stage == Stage::Snapshots {
-            self.await_compaction()?;
+        match self.plan.stage {
+            Stage::Snapshots => self.await_compaction()?,
+            Stage::Sessions => self.await_retries()?,
+            Stage::Membership => self.await_changes()?,
+            _ => {}
         }
         if self.plan.stage >= Stage::KeyValue {
             self.await_response(Operation::WriteZero, PROBE_KEY)?;
@@ -59,7 +69,7 @@ impl Cluster<'_> {
     }
 
     /// Returns the number of nodes that can both elect and commit.
-    fn quorum_size(&self) -> usize {
+    pub(super) fn quorum_size(&self) -> usize {
         let size = |quorum| self.capabilities.quorum_size(quorum, self.plan.nodes);
         size(Quorum::Election).max(size(Quorum::Commit))
     }
@@ -116,7 +126,7 @@ impl Cluster<'_> {
         )
     }
 
-    /// Returns the leader's term, if all other running nodes are followers in that term.
+    /// Returns the leader's term, if all other running members are followers in that term.
     pub(super) fn accepted_term(&self) -> Option<u64> {
         let leader = self.leader()?;
         let term = self.states[leader.0].term;
@@ -124,7 +134,7 @@ impl Cluster<'_> {
             let state = &self.states[node.0];
             node == leader || (state.role == Role::Follower && state.term == term)
         };
-        self.running().into_iter().all(follows).then_some(term)
+        self.members().filter(|node| self.health(*node) == Health::Up).all(follows).then_some(term)
     }
 
     /// Sends new requests until one succeeds.
@@ -157,7 +167,7 @@ impl Cluster<'_> {
             let cause = "a write has succeeded, but no node's state has a commit_index above 0";
             return Err(self.violation(Rule::Protocol, cause.to_owned()));
         }
-        let behind = |it: &Self| it.nodes().find(|node| it.states[node.0].commit_index < target);
+        let behind = |it: &Self| it.members().find(|node| it.states[node.0].commit_index < target);
         let deadline_ms = self.deadline_ms();
         let mut term = None;
         while let Some(node) = behind(self) {
@@ -179,8 +189,8 @@ impl Cluster<'_> {
     }
 
     fn await_application(&mut self) -> Result<(), Violation> {
-        let target = self.states.iter().map(|state| state.commit_index).min().unwrap_or(0);
-        let behind = |it: &Self| it.nodes().find(|node| it.states[node.0].last_applied < target);
+        let target = self.members().map(|node| self.states[node.0].commit_index).min().unwrap_or(0);
+        let behind = |it: &Self| it.members().find(|node| it.states[node.0].last_applied < target);
         self.run_until(self.deadline_ms(), |it| behind(it).is_none())?;
         let Some(node) = behind(self) else { return Ok(()) };
         let applied = self.states[node.0].last_applied;
@@ -210,7 +220,7 @@ impl Cluster<'_> {
         let kept = |it: &Self, node: NodeId| {
             it.states[node.0].commit_index.saturating_sub(it.states[node.0].snapshot_index)
         };
-        let too_long = |it: &Self| it.nodes().find(|node| kept(it, *node) > limit);
+        let too_long = |it: &Self| it.members().find(|node| kept(it, *node) > limit);
         self.run_until(self.deadline_ms(), |it| too_long(it).is_none())?;
         let Some(node) = too_long(self) else { return Ok(()) };
         let cause = format!(
@@ -220,11 +230,11 @@ impl Cluster<'_> {
         self.report(vec![(Rule::LogCompaction, cause)])
     }
 
-    fn deadline_ms(&self) -> u64 {
+    pub(super) fn deadline_ms(&self) -> u64 {
         self.now_ms + DEADLINE_TIMEOUTS * self.capabilities.timeout_ms()
     }
 
-    fn stalled(&self, symptom: &str) -> Violation {
+    pub(super) fn stalled(&self, symptom: &str) -> Violation {
         let cause = format!(
             "after {DEADLINE_TIMEOUTS} election timeouts with a healthy network and {} of {} nodes \
              running, {symptom}",

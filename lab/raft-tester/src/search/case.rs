@@ -62,13 +62,16 @@ impl Case {
     /// Returns the case of a seed, which does not check the `ignored` rules.
     pub fn new(stage: Stage, seed: u64, ignored: &[Rule]) -> Case {
         let mut random = Random::keyed(&[stage as u64, seed]);
+        let has_changes = stage == Stage::Membership;
         // An even number of nodes shows whether half of them count as a majority.
-        let nodes = [3, 3, 3, 3, 3, 4, 5, 5][random.below(8) as usize];
+        let sizes = if has_changes { [2, 3, 3, 4, 4, 5, 5, 5] } else { [3, 3, 3, 3, 3, 4, 5, 5] };
+        let nodes = sizes[random.below(8) as usize];
         let has_snapshots =
-            stage == Stage::Snapshots || (stage == Stage::KeyValue && random.one_in(2));
+            stage == Stage::Snapshots || (stage >= Stage::KeyValue && random.one_in(2));
         let plan = Plan {
             snapshot_entries: has_snapshots.then(|| 2 + random.below(4)),
             stage,
+            voters: has_changes.then(|| 1 + random.below(nodes as u64) as usize),
             ending: Ending::Recover,
             ignored: ignored.to_vec(),
             ..Plan::new(nodes, seed, 0)
@@ -84,6 +87,7 @@ impl Case {
     pub fn with_nodes(mut self, nodes: usize) -> Case {
         assert!(nodes > 0, "a cluster has a node");
         self.plan.nodes = nodes;
+        self.plan.voters = self.plan.voters.map(|voters| voters.min(nodes));
         self
     }
 

@@ -103,6 +103,36 @@ impl Nemesis<'_, '_> {
         self.sleep(self.timeout_ms / 4)
     }
 
+    /// Repeats a request, whose first attempt may still be in progress.
+    pub(super) fn retry(&mut self) -> Result<(), Violation> {
+        self.send_requests()?;
+        self.wait()?;
+        let node = if self.random.one_in(4) { self.any_node() } else { self.leader() };
+        self.cluster.apply(Action::Retry(node, if self.random.one_in(2) { 'a' } else { 'b' }))
+    }
+
+    /// Loses the response to a request, overwrites its value, and then repeats it.
+    pub(super) fn retry_after_failover(&mut self) -> Result<(), Violation> {
+        let leader = self.settle()?;
+        let operation = if self.random.one_in(2) { Operation::Write } else { Operation::Cas };
+        self.cluster.apply(Action::Request(leader, operation, 'a'))?;
+        // The entry has arrived by then, and the replies have not.
+        self.sleep(self.timeout_ms / 16)?;
+        self.restart(leader)?;
+        self.await_successor(leader, true)?;
+        let mut successor = self.leader();
+        self.complete(successor, Operation::Read, 'a')?;
+        self.complete(successor, Operation::Write, 'a')?;
+        if self.random.one_in(2) {
+            // The sessions must be part of a snapshot.
+            self.cluster.nodes().try_for_each(|node| self.restart(node))?;
+            successor = self.settle()?;
+        }
+        self.cluster.apply(Action::Retry(successor, 'a'))?;
+        self.sleep(self.timeout_ms / 3)?;
+        self.complete(successor, Operation::Read, 'a')
+    }
+
     /// Restarts all nodes just after a write, and reads before the next leader can have learned
     /// what is committed.
     pub(super) fn read_after_power_failure(&mut self) -> Result<(), Violation> {

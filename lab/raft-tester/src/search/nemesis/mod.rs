@@ -5,6 +5,7 @@
 //! its own mix of attacks (A. Groce et al., *Swarm testing*, ISSTA 2012).
 
 mod clients;
+mod membership;
 mod timers;
 
 use crate::cluster::Cluster;
@@ -51,19 +52,28 @@ const KINDS: &[(Kind, Stage, u64)] = &[
     (|it| it.read_at_deposed_leader(), Stage::KeyValue, 3),
     (|it| it.read_during_failover(), Stage::KeyValue, 3),
     (|it| it.read_after_power_failure(), Stage::KeyValue, 2),
+    (|it| it.retry(), Stage::Sessions, 10),
+    (|it| it.retry_after_failover(), Stage::Sessions, 10),
+    (|it| it.request_change(), Stage::Membership, 24),
+    (|it| it.interrupt_change(), Stage::Membership, 8),
+    (|it| it.request_rival_changes(), Stage::Membership, 8),
+    (|it| it.replace_leader(), Stage::Membership, 6),
 ];
 
 /// Draws the attacks of a case.
 pub(super) fn draw(stage: Stage, random: &mut Random) -> Vec<Attack> {
     let mut mix = vec![REPAIR, REQUESTS];
     for &(kind, first_stage, weight) in KINDS {
-        if stage >= first_stage && !random.one_in(3) {
+        if stage.includes(first_stage) && !random.one_in(3) {
             mix.extend((0..=random.below(weight)).map(|_| kind));
         }
     }
-    (0..MIN_ATTACKS + random.below(3 * MIN_ATTACKS))
-        .filter_map(|_| Some(Attack { kind: random.pick(&mix)?, seed: random.below(u64::MAX) }))
-        .collect()
+    let count = MIN_ATTACKS + random.below(3 * MIN_ATTACKS);
+    let mut kinds: Vec<Kind> = (0..count).filter_map(|_| random.pick(&mix)).collect();
+    if stage == Stage::Availability {
+        kinds.push(|it| it.cut_around_majority());
+    }
+    kinds.into_iter().map(|kind| Attack { kind, seed: random.below(u64::MAX) }).collect()
 }
 
 impl Attack {
@@ -175,6 +185,27 @@ impl Nemesis<'_, '_> {
             self.cluster.apply(Action::Heal(Links::All))?;
         }
         self.cut(links)
+    }
+
+    /// Cuts links of a minority, which usually includes the leader, in one or both directions.
+    fn cut_around_majority(&mut self) -> Result<(), Violation> {
+        let leader = self.settle()?;
+        let mut node = if self.random.one_in(4) { self.other_than(leader) } else { leader };
+        for _ in 0..(self.cluster.states.len() - 1) / 2 {
+            if self.random.one_in(3) {
+                self.cut(Links::To(node))?;
+            } else {
+                for other in self.cluster.nodes().filter(|other| *other != node) {
+                    for link in [(node, other), (other, node)] {
+                        if self.random.one_in(2) {
+                            self.cut(Links::One(link))?;
+                        }
+                    }
+                }
+            }
+            node = self.other_than(node);
+        }
+        self.sleep(2 * self.timeout_ms)
     }
 
     fn disturb(&mut self) -> Result<(), Violation> {
@@ -386,9 +417,10 @@ impl Nemesis<'_, '_> {
         NodeId(self.random.below(self.cluster.states.len() as u64) as usize)
     }
 
+    /// Returns another member, or `node` if there is none.
     fn other_than(&mut self, node: NodeId) -> NodeId {
-        let count = self.cluster.states.len();
-        NodeId((node.0 + 1 + self.random.below(count as u64 - 1) as usize) % count)
+        let others: Vec<NodeId> = self.cluster.members().filter(|other| *other != node).collect();
+        self.random.pick(&others).unwrap_or(node)
     }
 
     /// Returns the leader, or any node if there is none.

@@ -1,0 +1,101 @@
+//! The attacks on membership changes and leadership transfers (thesis §3.10 and chapter 4).
+
+use super::Nemesis;
+use crate::checkers::place_of;
+use crate::protocol::NodeId;
+use crate::rule::Violation;
+use crate::script::{Action, Change, Links, Operation};
+
+impl Nemesis<'_, '_> {
+    /// Requests any change, whatever faults and other changes are in progress.
+    pub(super) fn request_change(&mut self) -> Result<(), Violation> {
+        self.await_leader()?;
+        let node = if self.random.one_in(8) { self.any_node() } else { self.leader() };
+        let target = self.any_node();
+        let changes: &[Change] = match place_of(target, self.cluster.configuration()) {
+            Change::AddVoter => &[Change::Remove, Change::AddLearner, Change::Transfer],
+            Change::AddLearner => &[Change::AddVoter, Change::AddVoter, Change::Remove],
+            _ => &[Change::AddVoter, Change::AddLearner],
+        };
+        let change = self.random.pick(changes).expect("each place allows a change");
+        self.cluster.apply(Action::Admin(node, change, target))
+    }
+
+    /// Lets the leader fail while a change and some writes are partly replicated.
+    pub(super) fn interrupt_change(&mut self) -> Result<(), Violation> {
+        self.settle()?;
+        self.request_change()?;
+        self.wait()?;
+        self.send_requests()?;
+        self.wait()?;
+        self.fail_over()
+    }
+
+    /// Lets two successive leaders each change the configuration on their side of a partition.
+    /// Unless the second one first commits under the old configuration, both sides can have a
+    /// quorum (D. Ongaro, *bug in single-server membership changes*, raft-dev, 2015).
+    pub(super) fn request_rival_changes(&mut self) -> Result<(), Violation> {
+        let size = 3 + self.random.below(3) as usize;
+        let leader = self.resize(size)?;
+        self.cut(Links::Around(vec![leader]))?;
+        let removed = self.other_than(leader);
+        self.cluster.apply(Action::Admin(leader, Change::Remove, removed))?;
+        self.await_successor(leader, true)?;
+
+        let successor = self.leader();
+        let mut others = self.voters();
+        others.retain(|node| ![leader, successor, removed].contains(node));
+        let side = [leader].into_iter().chain(self.random.pick(&others)).collect();
+        self.cluster.apply(Action::Heal(Links::All))?;
+        self.cut(Links::Around(side))?;
+        self.complete_change(successor, Change::Remove, leader)?;
+        self.complete(successor, Operation::Write, 'a')?;
+        self.await_successor(successor, false)?;
+        self.complete(leader, Operation::Write, 'a')
+    }
+
+    /// Removes or demotes the leader of a small group, or transfers its leadership, and then keeps
+    /// the news of its successor from it.
+    pub(super) fn replace_leader(&mut self) -> Result<(), Violation> {
+        let size = 2 + self.random.below(2) as usize;
+        let leader = self.resize(size)?;
+        let (change, target) = match self.random.below(4) {
+            0 => (Change::Transfer, self.other_than(leader)),
+            1 => (Change::AddLearner, leader),
+            _ => (Change::Remove, leader),
+        };
+        self.complete_change(leader, change, target)?;
+        self.wait()?;
+        self.cut(Links::Around(vec![leader]))?;
+        self.read_behind_successor(leader)
+    }
+
+    /// Adds or removes voters until there are `size`, if possible. Returns the leader.
+    fn resize(&mut self, size: usize) -> Result<NodeId, Violation> {
+        let leader = self.settle()?;
+        for node in self.cluster.nodes().filter(|node| *node != leader) {
+            let voters = self.voters();
+            if voters.len() > size && voters.contains(&node) {
+                self.complete_change(leader, Change::Remove, node)?;
+            } else if voters.len() < size && !voters.contains(&node) {
+                self.complete_change(leader, Change::AddVoter, node)?;
+            }
+        }
+        self.sleep(self.timeout_ms / 2)?;
+        Ok(self.leader())
+    }
+
+    fn complete_change(
+        &mut self,
+        node: NodeId,
+        change: Change,
+        target: NodeId,
+    ) -> Result<(), Violation> {
+        self.cluster.apply(Action::Admin(node, change, target))?;
+        self.wait_for(1, |it| it.checkers.membership.has_outcome())
+    }
+
+    fn voters(&self) -> Vec<NodeId> {
+        self.cluster.configuration().voters.iter().copied().collect()
+    }
+}
