@@ -67,6 +67,11 @@ transcripts! {
     a_refused_candidate_waits_for_a_slow_voter
     a_follower_reads_with_an_index_of_its_leader
     a_heartbeat_of_an_earlier_term_confirms_no_read
+    a_new_leader_with_a_committed_log_still_waits_to_change_members
+    learners_outlast_an_election
+    a_leader_of_two_that_removes_itself_confirms_no_read
+    a_sole_voter_reads_only_after_its_first_commit
+    only_a_voters_later_reply_confirms_a_read
     a_hole_behind_a_filled_one_is_filled_too
     a_hole_is_filled_from_the_disk
     a_hole_larger_than_an_append_is_filled_piece_by_piece
