@@ -117,7 +117,8 @@ impl Rule {
             }
             Rule::LogMatching => (
                 "Log Matching",
-                "An index and a term identify an entry, and all entries before it (figure 3, §5.3).",
+                "An index and a term identify an entry, and all entries before it (figure \
+                 3, §5.3).",
             ),
             Rule::LeaderCompleteness => (
                 "Leader Completeness",
@@ -147,7 +148,8 @@ impl Rule {
             }
             Rule::MajorityCommit => (
                 "Majority Commit",
-                "A committed entry is on a majority of the nodes, and stays there (figure 2, §5.3).",
+                "A committed entry is on a majority of the nodes, and stays there (figure \
+                 2, §5.3).",
             ),
             Rule::CurrentTermCommit => (
                 "Current-Term Commit",
@@ -175,7 +177,8 @@ impl Rule {
             ),
             Rule::ElectionTimer => (
                 "Election Timer",
-                "Only the current leader, a granted vote or a new term postpones an election (§5.2).",
+                "Only the current leader, a granted vote or a new term postpones an \
+                 election (§5.2).",
             ),
             Rule::RandomizedTimeout => (
                 "Randomized Timeout",

@@ -69,7 +69,8 @@ impl Elections {
             return None;
         }
         let cause = format!(
-            "{node} votes for {candidate} in term {term}, but it voted for {} in that term at {} ms",
+            "{node} votes for {candidate} in term {term}, but it voted for {} in that term \
+             at {} ms",
             first.candidate, first.at_ms
         );
         Some((Rule::OneVotePerTerm, cause))
@@ -105,8 +106,8 @@ impl Elections {
             Some(format!("; {voter} restarted without its vote at {at_ms} ms"))
         });
         let cause = format!(
-            "{node} becomes the leader of term {term}, but of {} voters only {} recorded a vote for \
-             it in that term{}",
+            "{node} becomes the leader of term {term}, but of {} voters only {} recorded a vote \
+             for it in that term{}",
             after.configuration.voters.len(),
             names(&voters, " and "),
             loss.unwrap_or_default()

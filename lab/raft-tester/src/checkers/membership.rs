@@ -90,7 +90,7 @@ impl Membership {
         }
         let text = format!("{node} responds to the request to {}", change.describe(*target));
         let ("error", Some(code)) = (response.kind.as_str(), response.code) else {
-            // A step that ends in a crash reports no state, but may have appended C-old,new and C-new.
+            // A step that ends in a crash reports no state, but may have appended two entries.
             *status = Status::Done(self.last_index + 2);
             return Some(format!("{text}: ok"));
         };

@@ -103,7 +103,8 @@ impl Timers {
         // A node may discard a reply for which it no longer waits, but not all replies.
         timer.ignored_replies += 1;
         let cause = format!(
-            "{to} stays in term {} after {} replies from newer terms, the last from {from} in term {}",
+            "{to} stays in term {} after {} replies from newer terms, the last from {from} \
+             in term {}",
             state.term, timer.ignored_replies, message.term
         );
         (timer.ignored_replies >= 3).then_some((Rule::NewerTerm, cause))

@@ -26,7 +26,8 @@ impl Cluster<'_> {
         let limit = MAX_IDLE_MESSAGES * (self.plan.nodes - 1).max(1);
         if count > limit {
             let cause = format!(
-                "an idle cluster sends {count} messages in each election timeout; the limit is {limit}"
+                "an idle cluster sends {count} messages in each election timeout; the limit \
+                 is {limit}"
             );
             self.report(vec![(Rule::Traffic, cause)])?;
         }
@@ -60,7 +61,8 @@ impl Cluster<'_> {
             losses += 1;
             if losses == 2 {
                 let cause = format!(
-                    "a second election begins, although there has been no fault since {began_ms} ms: {}",
+                    "a second election begins, although there has been no fault since \
+                     {began_ms} ms: {}",
                     self.roles()
                 );
                 self.report(vec![(Rule::Stability, cause)])?;

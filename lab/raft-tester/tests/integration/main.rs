@@ -213,8 +213,67 @@ fn an_invalid_script_is_refused_with_its_reason() {
         ("5 crash n3 # a comment\nnodes 2", "there is no member n3"),
         ("crash n1", "a step begins with its time"),
         ("stage", "expected a setting and its value"),
+        ("1 remove n1 n2", "need “stage membership”"),
+        ("stage membership, voters 4", "more voters than nodes"),
     ] {
         let error = script.parse::<Plan>().unwrap_err();
         assert!(error.contains(reason), "{error}");
+    }
+}
+
+/// Plays one request of the administrator. n1, the only voter of two nodes, sends `response`. It
+/// then reports three committed entries and `configuration`, and later a fourth entry.
+fn administer(verb: &str, response: &Value, configuration: &Value) -> Option<Rule> {
+    let state = |role: &str, index: usize, configuration: &Value| {
+        let log = vec![json!({ "term": 1 }); index];
+        json!({
+            "role": role, "term": 1, "commit_index": index, "log": log,
+            "configuration": configuration,
+        })
+    };
+    let first = json!({ "voters": ["n1"] });
+    let respond = |input: &Value| match (input["dest"] == "n1", input["now"].as_u64().unwrap()) {
+        (false, _) => vec![idle(None, &state("follower", 0, &first))],
+        (true, 0) => vec![idle(None, &state("leader", 0, &first))],
+        (true, 1) => vec![line("c0", response), idle(Some(2), &Value::Null)],
+        (true, now) => vec![idle(Some(now + 1), &state("leader", now as usize + 1, configuration))],
+    };
+    let script = format!("stage membership, nodes 2, voters 1, length_ms 4, 1 {verb} n1 n2");
+    let plan =
+        Plan { ignored: vec![Rule::Durability], ending: Ending::Stop, ..script.parse().unwrap() };
+    rule(play(&mut Canned { respond, output: VecDeque::new() }, &plan))
+}
+
+#[test]
+fn a_configuration_follows_the_requests_and_determines_the_quorum() {
+    let ok = json!({ "type": "add_learner_ok", "in_reply_to": 2 });
+    let error = |code: u64| json!({ "type": "error", "code": code, "in_reply_to": 2 });
+    let alone = json!({ "voters": ["n1"] });
+    let learner = json!({ "voters": ["n1"], "learners": ["n2"] });
+    let joint = json!({ "voters": ["n1"], "old_voters": ["n1", "n2"] });
+    for (verb, response, configuration, expected) in [
+        ("add_learner", &ok, &learner, None),
+        ("add_learner", &ok, &alone, Some(Rule::Membership)),
+        ("add_learner", &error(11), &learner, Some(Rule::Membership)),
+        ("add_learner", &error(13), &learner, None),
+        ("add_learner", &error(13), &alone, None),
+        ("transfer", &error(13), &learner, Some(Rule::Membership)),
+        ("add_voter", &error(13), &json!({ "voters": ["n1", "n2"] }), Some(Rule::MajorityCommit)),
+        ("remove", &error(13), &joint, Some(Rule::MajorityCommit)),
+        ("remove", &ok, &alone, Some(Rule::Protocol)),
+        ("add_learner", &ok, &json!({ "voters": ["n3"] }), Some(Rule::Protocol)),
+        ("add_learner", &ok, &Value::Null, Some(Rule::Protocol)),
+    ] {
+        assert_eq!(administer(verb, response, configuration), expected, "{verb} {configuration}");
+    }
+}
+
+#[test]
+fn quorums_that_need_not_overlap_are_refused() {
+    for (election, commit) in [(3, 1), (2, 3), (5, 2)] {
+        let quorums = json!({ "4": { "election": election, "commit": commit } });
+        let body = json!({ "type": "init_ok", "lockstep": 1, "election_timeout": 300, "quorums": quorums });
+        let cause = run("", None, |_| vec![line("c0", &body)]).violation.unwrap().cause;
+        assert!(cause.contains("must overlap"), "{cause}");
     }
 }

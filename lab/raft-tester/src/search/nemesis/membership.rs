@@ -70,6 +70,13 @@ impl Nemesis<'_, '_> {
         self.read_behind_successor(leader)
     }
 
+    /// Restarts a group of one or two, in which programs take shortcuts.
+    pub(super) fn restart_small_group(&mut self) -> Result<(), Violation> {
+        let size = 1 + self.random.below(2) as usize;
+        self.resize(size)?;
+        self.read_after_power_failure()
+    }
+
     /// Adds or removes voters until there are `size`, if possible. Returns the leader.
     fn resize(&mut self, size: usize) -> Result<NodeId, Violation> {
         let leader = self.settle()?;

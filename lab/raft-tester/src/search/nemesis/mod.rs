@@ -58,6 +58,7 @@ const KINDS: &[(Kind, Stage, u64)] = &[
     (|it| it.interrupt_change(), Stage::Membership, 8),
     (|it| it.request_rival_changes(), Stage::Membership, 8),
     (|it| it.replace_leader(), Stage::Membership, 6),
+    (|it| it.restart_small_group(), Stage::Membership, 3),
 ];
 
 /// Draws the attacks of a case.
