@@ -30,8 +30,12 @@ pub enum Command {
     Node {
         /// Mistakes that the node makes
         #[arg(long = "mistake", value_name = "NAME")]
-        #[arg(value_delimiter = ',', value_parser = switch())]
+        #[arg(value_delimiter = ',', value_parser = switch(&[Switch::BASIC, Switch::ADVANCED]))]
         mistakes: Vec<Switch>,
+        /// Correct variants and extensions that the node has
+        #[arg(long = "variant", value_name = "NAME")]
+        #[arg(value_delimiter = ',', value_parser = switch(&[Switch::VARIANTS]))]
+        variants: Vec<Switch>,
     },
 }
 
@@ -146,11 +150,11 @@ fn stage() -> impl TypedValueParser<Value = Stage> {
         .try_map(|name| Stage::named(&name).ok_or("unknown stage"))
 }
 
-fn switch() -> impl TypedValueParser<Value = Switch> {
-    let switches = || Switch::ALL.iter().copied();
+fn switch(lists: &'static [&[Switch]]) -> impl TypedValueParser<Value = Switch> {
+    let switches = move || lists.concat().into_iter();
     let help = |it: Switch| format!("{} (stage {})", it.label(), it.stage().name());
     PossibleValuesParser::new(switches().map(|it| PossibleValue::new(it.name()).help(help(it))))
-        .try_map(move |name| switches().find(|it| it.name() == name).ok_or("unknown mistake"))
+        .try_map(move |name| switches().find(|it| it.name() == name).ok_or("unknown name"))
 }
 
 fn rule() -> impl TypedValueParser<Value = Rule> {

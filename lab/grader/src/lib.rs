@@ -36,7 +36,9 @@ pub fn main(command: &Command, render: Render) -> ExitCode {
         Command::Starter { language, directory } => {
             starter::write(*language, directory).map(|()| ExitCode::SUCCESS)
         }
-        Command::Node { mistakes } => serve_node(mistakes).map(|()| ExitCode::SUCCESS),
+        Command::Node { mistakes, variants } => {
+            serve_node(&[&mistakes[..], variants].concat()).map(|()| ExitCode::SUCCESS)
+        }
     };
     result.unwrap_or_else(|error| {
         eprintln!("Error: {error:#}");

@@ -52,7 +52,7 @@ impl Engine {
     pub(crate) fn mistakes(self) -> Vec<(&'static str, &'static str)> {
         match self {
             Engine::Server => Vec::new(),
-            Engine::Paper => Switch::ALL.iter().map(|it| (it.name(), it.label())).collect(),
+            Engine::Paper => Switch::BASIC.iter().map(|it| (it.name(), it.label())).collect(),
             Engine::Model(protocol) => {
                 protocol.mistakes().iter().map(|it| (it.name, it.about)).collect()
             }

@@ -101,7 +101,7 @@ pub fn catalogue() -> String {
     let listed = scenes.map(|(chapter, scene)| {
         let order = RunSpec::parse([("scene", scene.name)]).expect("a test parses all scenes");
         let run = play(&order);
-        let switch = Switch::ALL.iter().find(|it| counterexample(**it).name == scene.name);
+        let switch = Switch::BASIC.iter().find(|it| counterexample(**it).name == scene.name);
         let mut texts: Vec<_> = scene.captions.iter().map(|(_, text)| *text).collect();
         texts.extend(run.facts.iter().map(|fact| fact.text));
         // Each switch of the paper's Raft is found as a scene of its own.
@@ -314,7 +314,7 @@ impl PageQuery {
 /// Plays `order`, and returns the JSON from which the page displays the run.
 pub fn shown(order: &RunSpec) -> String {
     let engine = order.settings.engine;
-    let switches = if engine == Engine::Paper { Switch::ALL } else { &[] };
+    let switches = if engine == Engine::Paper { Switch::BASIC } else { &[] };
     let common = Shown {
         engine: engine.name(),
         term_name: engine.term_name(),

@@ -25,7 +25,7 @@ pub(crate) fn play(order: &RunSpec) -> Recording {
         ..Plan::new(settings.members as usize, settings.seed, settings.length)
     };
     let record = |plan: &Plan| {
-        let mut program = PaperRaft::new(&settings.switched_on(Switch::ALL));
+        let mut program = PaperRaft::new(&settings.switched_on(Switch::BASIC));
         tester::recording(&tenure_raft_tester::play(&mut program, plan), plan.nodes)
     };
     let checked = record(&plan);

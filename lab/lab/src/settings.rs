@@ -73,7 +73,7 @@ pub struct Settings {
     pub disks: &'static [(u64, &'static [u64])],
 }
 
-const _: () = assert!(Switch::ALL.len() <= u64::BITS as usize, "each switch has a bit");
+const _: () = assert!(Switch::BASIC.len() <= u64::BITS as usize, "each switch has a bit");
 
 impl Settings {
     /// The settings from which scenes start: three members, and timeouts as in the Raft paper.

@@ -27,7 +27,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let first: u64 = first.parse()?;
     let seeds = first..first + count.parse::<u64>()?;
     let mut paragraphs = Vec::new();
-    for &switch in Switch::ALL {
+    for &switch in Switch::BASIC {
         let mut plans = Vec::from_iter(Counterexample::of(switch).map(|known| known.plan));
         let is_selected = names.is_empty() || names.iter().any(|name| name == switch.name());
         if is_selected {

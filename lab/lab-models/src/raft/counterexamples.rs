@@ -1,4 +1,4 @@
-//! The shortest known run in which each switch violates a guarantee of Raft.
+//! The shortest known run in which each basic mistake violates a guarantee of Raft.
 //!
 //! `counterexamples.txt` has the runs. The program `tools/counterexamples` searches for shorter
 //! ones, and replaces those that a change of the model or the tester has invalidated.
@@ -18,7 +18,7 @@ pub struct Counterexample {
 }
 
 impl Counterexample {
-    /// Returns the shortest known counterexample of `switch`. A test checks that each has one.
+    /// Returns the shortest known counterexample of `switch`. Each of [`Switch::BASIC`] has one.
     pub fn of(switch: Switch) -> Option<Counterexample> {
         let text =
             RUNS.split("\n\n").find_map(|it| it.strip_prefix(switch.name())?.strip_prefix(": "));

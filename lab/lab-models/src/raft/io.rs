@@ -21,14 +21,14 @@ pub(super) struct Io {
     pub(super) snapshot_entries: Option<u64>,
     pub(super) random: Random,
     pub(super) now_ms: u64,
-    pub(super) timer_ms: u64,
+    pub(super) timer_ms: Option<u64>,
     /// The output lines of the current step.
     pub(super) lines: Vec<String>,
 }
 
 impl Io {
     pub(super) fn is_on(&self, switch: Switch) -> bool {
-        self.switches.contains(&switch)
+        self.switches.iter().any(|it| *it == switch || it.variant() == Some(switch))
     }
 
     pub(super) fn others(&self) -> impl Iterator<Item = NodeId> + use<> {
@@ -37,12 +37,23 @@ impl Io {
     }
 
     pub(super) fn reset_election_timer(&mut self) {
+        let mut random = self.random.clone();
         self.timer_ms =
-            self.now_ms + ELECTION_TIMEOUT_MS - self.random.below(ELECTION_TIMEOUT_MS / 2);
+            Some(self.now_ms + ELECTION_TIMEOUT_MS - random.below(ELECTION_TIMEOUT_MS / 2));
+        if !self.is_on(Switch::DrawTimeoutOnce) {
+            self.random = random;
+        }
     }
 
     pub(super) fn reset_heartbeat_timer(&mut self) {
-        self.timer_ms = self.now_ms + HEARTBEAT_INTERVAL_MS;
+        let interval_ms = if self.is_on(Switch::SlowHeartbeats) {
+            160
+        } else if self.is_on(Switch::FastHeartbeats) {
+            5
+        } else {
+            HEARTBEAT_INTERVAL_MS
+        };
+        self.timer_ms = Some(self.now_ms + interval_ms);
     }
 
     pub(super) fn send(&mut self, destination: &str, body: &impl Serialize) {

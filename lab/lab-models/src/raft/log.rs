@@ -2,12 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::state_machine::{Command, StateMachine};
+use super::io::Caller;
+use super::state_machine::{Command, Sessions, StateMachine};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) term: u64,
     pub(super) command: Command,
+    /// With sessions, the client and the number of its request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) caller: Option<Caller>,
 }
 
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -16,6 +20,8 @@ pub(super) struct Snapshot {
     pub(super) last_included_index: u64,
     pub(super) last_included_term: u64,
     pub(super) data: StateMachine,
+    #[serde(default, skip_serializing_if = "Sessions::is_empty")]
+    pub(super) sessions: Sessions,
 }
 
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]

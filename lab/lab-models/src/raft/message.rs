@@ -11,6 +11,9 @@ use super::log::{Entry, Snapshot};
 #[derive(Serialize, Deserialize)]
 pub(super) struct Message {
     pub(super) term: u64,
+    /// With leases or CheckQuorum, the time at which a request was sent. Its reply repeats it.
+    #[serde(rename = "sentAt", skip_serializing_if = "Option::is_none")]
+    pub(super) sent_ms: Option<u64>,
     #[serde(flatten)]
     pub(super) rpc: Rpc,
 }
@@ -24,6 +27,8 @@ pub(super) enum Rpc {
     AppendEntriesReply { success: bool, prev_log_index: u64, entry_count: u64 },
     InstallSnapshot(Snapshot),
     InstallSnapshotReply { last_included_index: u64 },
+    PreVote { last_log_index: u64, last_log_term: u64 },
+    PreVoteReply { vote_granted: bool },
 }
 
 #[derive(Serialize, Deserialize)]

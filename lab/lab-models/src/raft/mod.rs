@@ -3,10 +3,11 @@
 //! rule and each common mistake.
 //!
 //! Read `server.rs` beside figure 2. Unlike Tenure's own Raft, this model has no PreVote, no no-op
-//! entry and no separate heartbeat message. Reads go through the log.
+//! entry and no separate heartbeat message. Reads go through the log. Some extensions from the
+//! thesis can be switched on, to test the tester.
 //!
 //! Unlike the other models, this one is a program for `tenure-raft-tester`, as a student's Raft
-//! is. The tester checks the properties of figure 3, and has found each switch's counterexample.
+//! is. The tester checks the properties of figure 3, and has found the counterexamples.
 
 mod counterexamples;
 mod io;
@@ -15,6 +16,7 @@ mod message;
 mod program;
 mod server;
 mod state_machine;
+mod storage;
 mod switch;
 
 pub use counterexamples::Counterexample;

@@ -12,6 +12,7 @@ use super::log::{Entry, Log};
 use super::server::{Persistent, Server};
 use super::state_machine::Command;
 use super::state_machine::StateMachine;
+use super::storage::Storage;
 use super::switch::Switch;
 
 /// A cluster of the paper's Raft, which runs in memory.
@@ -56,7 +57,11 @@ impl Program for PaperRaft {
 /// Returns the disk of a server in `current_term` whose log has entries of these `terms`, as in
 /// the paper's figures. The entries write the key `x`, which a script must not read.
 pub fn disk(current_term: u64, terms: &[u64]) -> Disk {
-    let entry = |(value, &term)| Entry { term, command: Command::Write { key: "x".into(), value } };
+    let entry = |(value, &term)| Entry {
+        term,
+        command: Command::Write { key: "x".into(), value },
+        caller: None,
+    };
     let log = Log { entries: (1..).zip(terms).map(entry).collect(), ..Log::default() };
     let stored = json!(Persistent { current_term, voted_for: None, log });
     serde_json::from_str(&stored.to_string()).expect("the persistent state is an object")
@@ -66,7 +71,7 @@ pub fn disk(current_term: u64, terms: &[u64]) -> Disk {
 pub struct Node {
     switches: Vec<Switch>,
     server: Option<Server>,
-    stored: Persistent,
+    storage: Storage,
     /// The state of the latest `idle`.
     reported: Option<Report>,
 }
@@ -109,7 +114,7 @@ impl Node {
     /// Creates a node that makes the mistakes of these `switches`, and waits for its `init`.
     pub fn new(switches: &[Switch]) -> Node {
         let switches = switches.to_vec();
-        Node { switches, server: None, stored: Persistent::default(), reported: None }
+        Node { switches, server: None, storage: Storage::default(), reported: None }
     }
 
     /// Returns the output for one line from the tester. Fails with the reason if it is malformed.
@@ -122,16 +127,11 @@ impl Node {
         }
         let server = self.server.as_mut().ok_or("received a message before init")?;
         server.io.now_ms = now;
+        let mut lines = self.storage.finish_writes(server);
         match body["type"].as_str() {
-            Some("init") => {
-                let response = json!({
-                    "type": "init_ok",
-                    "lockstep": VERSION,
-                    "election_timeout": ELECTION_TIMEOUT_MS,
-                });
-                server.io.respond(caller, response);
-            }
-            Some("tick") => server.on_timer(),
+            Some("init") => server.io.respond(caller, init_ok(&server.io)),
+            Some("tick") if server.io.timer_ms.is_some_and(|ms| ms <= now) => server.on_timer(),
+            Some("tick") => {}
             Some("read" | "write" | "cas") => {
                 server.on_request(caller, serde_json::from_value(body).map_err(invalid)?);
             }
@@ -142,9 +142,11 @@ impl Node {
             }
         }
         server.apply_committed();
-        persist(server, &mut self.stored);
-        report(server, &mut self.reported);
-        Ok(std::mem::take(&mut server.io.lines))
+        self.storage.persist(server);
+        let wake_ms = server.io.timer_ms.into_iter().chain(self.storage.next_finish_ms()).min();
+        report(server, wake_ms, &mut self.reported);
+        lines.append(&mut server.io.lines);
+        Ok(lines)
     }
 
     fn start(&mut self, now_ms: u64, init: Init) {
@@ -155,28 +157,29 @@ impl Node {
             snapshot_entries: init.snapshot_entries,
             random: Random(init.seed),
             now_ms,
-            timer_ms: 0,
+            timer_ms: None,
             lines: Vec::new(),
         };
-        self.stored = self.server.insert(Server::start(init.stored, io)).persistent();
+        self.storage = Storage::new(self.server.insert(Server::start(init.stored, io)));
         self.reported = None;
     }
 }
 
-/// Stores a changed persistent state, ahead of all messages of this step (figure 2).
-fn persist(server: &mut Server, stored: &mut Persistent) {
-    let persistent = server.persistent();
-    if persistent != *stored {
-        server.io.send(TESTER, &json!({ "type": "store", "values": persistent }));
-        if !server.io.is_on(Switch::ReplyBeforePersist) {
-            server.io.lines.rotate_right(1);
-        }
-        *stored = persistent;
+fn init_ok(io: &Io) -> Value {
+    let mut body =
+        json!({ "type": "init_ok", "lockstep": VERSION, "election_timeout": ELECTION_TIMEOUT_MS });
+    if io.is_on(Switch::Leases) {
+        body["steady_clock"] = json!(true);
     }
+    if io.is_on(Switch::FlexibleQuorums) {
+        let sizes = json!({ "election": io.servers / 2 + 1, "commit": io.servers.div_ceil(2) });
+        body["quorums"][io.servers.to_string()] = sizes;
+    }
+    body
 }
 
 /// Ends the step with `idle`, which has the state if it has changed.
-fn report(server: &mut Server, reported: &mut Option<Report>) {
+fn report(server: &mut Server, wake_ms: Option<u64>, reported: &mut Option<Report>) {
     let is_leader = server.role == Role::Leader;
     let state = Report {
         role: server.role,
@@ -191,7 +194,7 @@ fn report(server: &mut Server, reported: &mut Option<Report>) {
         match_index: is_leader.then(|| server.match_index.clone()),
         log: server.log.entries.clone(),
     };
-    let mut idle = json!({ "type": "idle", "wake": server.io.timer_ms });
+    let mut idle = json!({ "type": "idle", "wake": wake_ms });
     if reported.as_ref() != Some(&state) {
         let previous = reported.iter().filter(|it| it.snapshot_index == state.snapshot_index);
         let pairs = previous.flat_map(|it| &it.log).zip(&state.log);

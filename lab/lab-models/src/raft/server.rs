@@ -1,5 +1,7 @@
 //! The rules of figures 2 and 13, in their order. The correct algorithm is what remains when every
-//! `is_on` is false. `program.rs` writes the persistent state before any message leaves.
+//! `is_on` is false. `storage.rs` writes the persistent state before any message leaves.
+
+mod extensions;
 
 use std::collections::BTreeMap;
 
@@ -11,8 +13,9 @@ use tenure_raft_tester::protocol::Role;
 use super::io::{Caller, Io};
 use super::log::{Entry, Log, Snapshot};
 use super::message::{AppendEntries, Message, Rpc};
-use super::state_machine::{Command, StateMachine};
+use super::state_machine::{Command, Sessions, StateMachine};
 use super::switch::Switch;
+use extensions::Contacts;
 
 /// The maximum number of entries in an AppendEntries. A small number shows a repair step by step.
 const MAX_ENTRIES: usize = 2;
@@ -47,6 +50,12 @@ pub(super) struct Server {
     /// The clients that await a response, by the index of their entry, with that entry's term.
     waiting: BTreeMap<u64, (u64, Caller)>,
 
+    // State of the extensions.
+    sessions: Sessions,
+    contacts: Contacts,
+    /// The last index on disk, if writes finish in the background.
+    pub(super) written_index: Option<u64>,
+
     pub(super) io: Io,
 }
 
@@ -63,6 +72,9 @@ impl Server {
             commit_index: log.snapshot_index(),
             last_applied: log.snapshot_index(),
             state_machine: log.snapshot.data.clone(),
+            sessions: log.snapshot.sessions.clone(),
+            contacts: Contacts::new(&io),
+            written_index: None,
             log,
             votes: Vec::new(),
             next_index: BTreeMap::new(),
@@ -82,7 +94,7 @@ impl Server {
 
     // ---- AppendEntries RPC ----------------------------------------------------------------------
 
-    fn on_append_entries(&mut self, term: u64, request: AppendEntries) -> Rpc {
+    fn on_append_entries(&mut self, term: u64, leader: NodeId, request: AppendEntries) -> Rpc {
         let AppendEntries { prev_log_index, prev_log_term, entries, leader_commit } = request;
         let entry_count = entries.len() as u64;
         let reply = |success| Rpc::AppendEntriesReply { success, prev_log_index, entry_count };
@@ -91,7 +103,7 @@ impl Server {
         if term < self.current_term && !self.is_on(Switch::ObeyStaleLeader) {
             return reply(false);
         }
-        self.follow_leader(term);
+        self.follow_leader(term, leader);
 
         // 2. The consistency check (§5.3). Compacted entries are committed, so they match.
         let is_consistent = match self.log.term(prev_log_index) {
@@ -137,6 +149,8 @@ impl Server {
         let vote_granted = term == self.current_term && may_vote && self.is_up_to_date(last_log);
         if vote_granted {
             self.voted_for = Some(candidate);
+        }
+        if vote_granted || self.is_on(Switch::ResetOnRefusal) {
             self.io.reset_election_timer();
         }
         Rpc::RequestVoteReply { vote_granted }
@@ -147,18 +161,32 @@ impl Server {
         if self.is_on(Switch::LongestLogWins) {
             return last_log_index >= self.log.last_index();
         }
+        if self.is_on(Switch::VoteByCommitIndex) {
+            return last_log_term >= self.log.last_term() && last_log_index >= self.commit_index;
+        }
         (last_log_term, last_log_index) >= (self.log.last_term(), self.log.last_index())
             || self.is_on(Switch::VoteForAnyLog)
     }
 
     // ---- Rules for all servers ------------------------------------------------------------------
 
-    pub(super) fn on_message(&mut self, from: NodeId, Message { term, rpc }: Message) {
+    pub(super) fn on_message(&mut self, from: NodeId, message: Message) {
+        if !self.admit(from, &message) {
+            return;
+        }
+        let Message { term, sent_ms, rpc } = message;
+        let ignores_term = match rpc {
+            Rpc::RequestVoteReply { .. } => self.is_on(Switch::IgnoreVoteReplyTerm),
+            Rpc::AppendEntriesReply { .. } => self.is_on(Switch::IgnoreAppendReplyTerm),
+            _ => false,
+        };
         // Any message from a newer term ends the current one (§5.1).
-        if term > self.current_term {
+        if term > self.current_term && !ignores_term {
             self.current_term = term;
             self.voted_for = None;
-            if self.role == Role::Leader {
+            if self.role == Role::Leader && self.is_on(Switch::StepDownWithoutTimer) {
+                self.io.timer_ms = None;
+            } else if self.role == Role::Leader {
                 self.io.reset_election_timer();
             }
             if !(self.role == Role::Leader && self.is_on(Switch::NeverStepDown)) {
@@ -169,8 +197,8 @@ impl Server {
             Rpc::RequestVote { last_log_index, last_log_term } => {
                 self.on_request_vote(term, from, (last_log_term, last_log_index))
             }
-            Rpc::AppendEntries(request) => self.on_append_entries(term, request),
-            Rpc::InstallSnapshot(snapshot) => self.on_install_snapshot(term, snapshot),
+            Rpc::AppendEntries(request) => self.on_append_entries(term, from, request),
+            Rpc::InstallSnapshot(snapshot) => self.on_install_snapshot(term, from, snapshot),
             Rpc::RequestVoteReply { vote_granted } => {
                 return self.on_vote_reply(term, from, vote_granted);
             }
@@ -180,17 +208,26 @@ impl Server {
             Rpc::InstallSnapshotReply { last_included_index } => {
                 return self.on_append_reply(term, from, true, 0, last_included_index);
             }
+            Rpc::PreVote { last_log_index, last_log_term } => {
+                self.on_pre_vote(term, (last_log_term, last_log_index))
+            }
+            Rpc::PreVoteReply { vote_granted } => {
+                return self.on_pre_vote_reply(term, from, vote_granted);
+            }
         };
-        self.send(from, reply);
+        self.io.send(&from.to_string(), &Message { term: self.current_term, sent_ms, rpc: reply });
     }
 
     /// Applies the committed entries (§5.3). Runs after each input.
     pub(super) fn apply_committed(&mut self) {
         while self.commit_index > self.last_applied
-            && let Some(entry) = self.log.entry(self.last_applied + 1)
+            && let Some(entry) = self.log.entry(self.last_applied + 1).cloned()
         {
             self.last_applied += 1;
-            let response = self.state_machine.apply(&entry.command);
+            let mut response = self.apply_once(&entry);
+            if response["value"] == 0 && self.is_on(Switch::ZeroIsMissing) {
+                response = json!({ "type": "error", "code": 20 });
+            }
             // Another leader may have replaced the client's entry.
             if let Some((term, caller)) = self.waiting.remove(&self.last_applied)
                 && term == entry.term
@@ -204,6 +241,9 @@ impl Server {
     pub(super) fn on_timer(&mut self) {
         if self.role == Role::Leader {
             self.send_heartbeats();
+            self.check_quorum();
+        } else if self.is_on(Switch::PreVote) {
+            self.start_pre_vote();
         } else {
             self.start_election();
         }
@@ -211,9 +251,12 @@ impl Server {
 
     // ---- Rules for followers and candidates (§5.2) ----------------------------------------------
 
-    fn follow_leader(&mut self, term: u64) {
+    fn follow_leader(&mut self, term: u64, leader: NodeId) {
         if term == self.current_term {
             self.role = Role::Follower;
+        }
+        if self.is_on(Switch::VoteForLeader) {
+            self.voted_for = Some(leader);
         }
         if self.is_on(Switch::ClearVote) {
             self.voted_for = None;
@@ -252,6 +295,7 @@ impl Server {
 
     fn become_leader(&mut self) {
         self.role = Role::Leader;
+        self.contacts.on_elected(self.io.now_ms);
         self.next_index = self.io.others().map(|id| (id, self.log.last_index() + 1)).collect();
         self.match_index = self.io.others().map(|id| (id, 0)).collect();
         self.send_heartbeats();
@@ -263,17 +307,18 @@ impl Server {
             return self.io.respond(caller, refusal);
         }
         match command {
-            Command::Read { .. } if self.is_on(Switch::ReadLocally) => {
+            Command::Read { .. } if self.is_on(Switch::ReadLocally) || self.has_lease() => {
                 return self.io.respond(caller, self.state_machine.apply(&command));
             }
             Command::Write { .. } if self.is_on(Switch::RespondBeforeCommit) => {
-                self.io.respond(caller, json!({ "type": "write_ok" }));
+                self.io.respond(caller.clone(), json!({ "type": "write_ok" }));
             }
             Command::Read { .. } | Command::Write { .. } | Command::Cas { .. } => {
-                self.waiting.insert(self.log.last_index() + 1, (self.current_term, caller));
+                self.waiting.insert(self.log.last_index() + 1, (self.current_term, caller.clone()));
             }
         }
-        self.log.entries.push(Entry { term: self.current_term, command });
+        let caller = self.is_on(Switch::Sessions).then_some(caller);
+        self.log.entries.push(Entry { term: self.current_term, command, caller });
         self.advance_commit_index();
         for follower in self.io.others() {
             self.replicate(follower, MAX_ENTRIES);
@@ -288,8 +333,12 @@ impl Server {
     }
 
     /// Sends the entries from the follower's nextIndex on, or the snapshot if they are compacted.
-    fn replicate(&mut self, follower: NodeId, max_entries: usize) {
-        let prev_log_index = (self.next_index[&follower] - 1).min(self.log.last_index());
+    fn replicate(&mut self, follower: NodeId, mut max_entries: usize) {
+        let mut prev_log_index = (self.next_index[&follower] - 1).min(self.log.last_index());
+        if self.is_on(Switch::SendWholeLog) {
+            prev_log_index = prev_log_index.min(self.log.snapshot_index());
+            max_entries = usize::MAX;
+        }
         let Some(prev_log_term) = self.log.term(prev_log_index) else {
             return self.send(follower, Rpc::InstallSnapshot(self.log.snapshot.clone()));
         };
@@ -335,12 +384,15 @@ impl Server {
         }
     }
 
-    fn advance_commit_index(&mut self) {
+    pub(super) fn advance_commit_index(&mut self) {
         for index in self.commit_index + 1..=self.log.last_index() {
-            let replicas = 1 + self.match_index.values().filter(|it| **it >= index).count();
+            let is_written = self.written_index.is_none_or(|written| index <= written)
+                || self.is_on(Switch::CountUnwrittenEntries);
+            let replicas = usize::from(is_written)
+                + self.match_index.values().filter(|it| **it >= index).count();
             // An entry of an older term can be replaced although a majority has it (§5.4.2).
             let is_own = self.log.term(index) == Some(self.current_term);
-            if self.is_majority(replicas) && (is_own || self.is_on(Switch::CommitOldTerms)) {
+            if self.is_commit_quorum(replicas) && (is_own || self.is_on(Switch::CommitOldTerms)) {
                 self.commit_index = index;
             }
         }
@@ -355,15 +407,19 @@ impl Server {
         {
             let last_included_index = self.last_applied;
             let data = self.state_machine.clone();
-            self.log.compact(Snapshot { last_included_index, last_included_term, data });
+            let mut sessions = self.sessions.clone();
+            if self.is_on(Switch::SnapshotWithoutSessions) {
+                sessions.clear();
+            }
+            self.log.compact(Snapshot { last_included_index, last_included_term, data, sessions });
         }
     }
 
-    fn on_install_snapshot(&mut self, term: u64, snapshot: Snapshot) -> Rpc {
+    fn on_install_snapshot(&mut self, term: u64, leader: NodeId, snapshot: Snapshot) -> Rpc {
         if term < self.current_term {
             return Rpc::InstallSnapshotReply { last_included_index: 0 };
         }
-        self.follow_leader(term);
+        self.follow_leader(term, leader);
         let index = snapshot.last_included_index;
         // A delayed snapshot would take back entries that this server has acknowledged.
         let is_redundant =
@@ -373,6 +429,7 @@ impl Server {
             self.last_applied = index;
             if !self.is_on(Switch::SkipSnapshotData) {
                 self.state_machine = snapshot.data.clone();
+                self.sessions = snapshot.sessions.clone();
             }
             self.log = Log { snapshot, entries: Vec::new() };
         }
@@ -391,6 +448,7 @@ impl Server {
     }
 
     fn send(&mut self, to: NodeId, rpc: Rpc) {
-        self.io.send(&to.to_string(), &Message { term: self.current_term, rpc });
+        let sent_ms = self.tracks_contacts().then_some(self.io.now_ms);
+        self.io.send(&to.to_string(), &Message { term: self.current_term, sent_ms, rpc });
     }
 }

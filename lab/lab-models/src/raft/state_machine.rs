@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+/// The number of each client's latest request, with its response (paper §8).
+pub(super) type Sessions = BTreeMap<String, (u64, Value)>;
+
 /// A client's request.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]

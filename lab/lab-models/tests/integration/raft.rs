@@ -10,7 +10,7 @@ fn violated(switches: &[Switch], plan: &Plan) -> Option<Rule> {
 
 #[test]
 fn each_counterexample_fails_with_its_switch_and_passes_without() {
-    for &switch in Switch::ALL {
+    for &switch in Switch::BASIC {
         let Counterexample { rule, mut plan } = Counterexample::of(switch).expect("it is recorded");
         assert_eq!(violated(&[switch], &plan), Some(rule), "{switch:?}");
         assert!(plan.faults() <= 10, "{switch:?}");
@@ -68,4 +68,88 @@ fn a_failure_is_found_and_shrunk() {
     let shrunk = shrink(program, &case, run, &mut |_| {});
     assert!(shrunk.plan.faults() <= 2, "{:?}", shrunk.plan);
     assert_eq!(violated(&[Switch::NeverStepDown], &shrunk.plan), rule);
+}
+
+#[test]
+fn each_advanced_mistake_violates_its_rule() {
+    // The seeds are the first that fail. `bench/raft-tester` lists them.
+    let expected = [
+        (Switch::SlowHeartbeats, 4, Rule::Stability),
+        (Switch::FastHeartbeats, 4, Rule::Traffic),
+        (Switch::ResetOnRefusal, 7, Rule::ElectionTimer),
+        (Switch::DrawTimeoutOnce, 1, Rule::RandomizedTimeout),
+        (Switch::IgnoreAppendReplyTerm, 2, Rule::NewerTerm),
+        (Switch::IgnoreVoteReplyTerm, 2, Rule::NewerTerm),
+        (Switch::StepDownWithoutTimer, 2, Rule::ElectionTimer),
+        (Switch::SendWholeLog, 4, Rule::Traffic),
+        (Switch::VoteByCommitIndex, 1, Rule::LeaderCompleteness),
+        (Switch::StoreTermLate, 8, Rule::Durability),
+        (Switch::SkipSync, 1, Rule::Durability),
+        (Switch::CountUnwrittenEntries, 1, Rule::Durability),
+        (Switch::ZeroIsMissing, 1, Rule::Linearizability),
+        (Switch::LongLease, 1, Rule::Linearizability),
+        (Switch::ForgetLease, 9, Rule::Linearizability),
+        (Switch::SnapshotWithoutSessions, 8, Rule::Linearizability),
+        (Switch::SkipCheckQuorum, 2, Rule::Liveness),
+    ];
+    assert_eq!(expected.map(|(switch, ..)| switch), Switch::ADVANCED);
+    for (switch, seed, rule) in expected {
+        let run = Case::new(switch.stage(), seed, &[]).run(&mut PaperRaft::new(&[switch]));
+        assert_eq!(run.violated(), Some(rule), "{switch:?}");
+    }
+}
+
+#[test]
+fn each_correct_variant_passes() {
+    for &variant in Switch::VARIANTS {
+        let case = Case::new(variant.stage(), 1, &[]).with_nodes(4);
+        assert_eq!(case.run(&mut PaperRaft::new(&[variant])).trace.violation, None, "{variant:?}");
+    }
+}
+
+#[test]
+fn groups_of_one_and_two_pass_with_and_without_faults() {
+    for (nodes, seed) in [(1, 1), (1, 4), (2, 1), (2, 4)] {
+        let case = Case::new(Stage::KeyValue, seed, &[]).with_nodes(nodes);
+        assert_eq!(case.run(&mut PaperRaft::new(&[])).trace.violation, None, "{nodes} {seed}");
+    }
+}
+
+#[test]
+fn a_harmless_second_vote_is_accepted() {
+    for (variant, script) in [
+        (Switch::AsyncWrites, "0 timeout n1, 1 crash n1, 1 start n1, 1 timeout n2"),
+        (Switch::VoteForLeader, "0 cut n1>n3, 0 timeout n1, 0 timeout n2"),
+    ] {
+        let trace = play(&mut PaperRaft::new(&[variant]), &script.parse().unwrap());
+        assert_eq!(trace.violation, None, "{variant:?}");
+        for text in ["n1 is a candidate in term 1", "n1 votes for n2 in term 1"] {
+            assert!(trace.events.iter().any(|event| event.text == text), "{variant:?}: {text}");
+        }
+    }
+}
+
+#[test]
+fn a_declared_quorum_commits() {
+    let script = "nodes 4, ending stop, length_ms 50, 0 elect n1, 0 split n1 n2, 0 write n1 a";
+    let trace = play(&mut PaperRaft::new(&[Switch::FlexibleQuorums]), &script.parse().unwrap());
+    assert_eq!(trace.violation, None);
+    assert!(trace.requests[0].response.is_some());
+}
+
+#[test]
+fn a_crash_loses_unsynced_writes() {
+    let script = "0 elect n1, 0 write n1 a, 50 crash n1, 50 start n1, 50 crash n2, 50 start n2";
+    let plan = Plan { ignored: vec![Rule::Durability], ..script.parse().unwrap() };
+    assert_eq!(violated(&[Switch::SkipSync], &plan), Some(Rule::MajorityCommit));
+}
+
+#[test]
+fn the_script_of_figure_8_works_with_any_timers() {
+    let script = include_str!("../../../../tests/raft-tester/figure-8.txt");
+    for seed in 1..=5 {
+        let plan = Plan { seed, ..script.parse().unwrap() };
+        assert_eq!(violated(&[], &plan), None);
+        assert_eq!(violated(&[Switch::CommitOldTerms], &plan), Some(Rule::CurrentTermCommit));
+    }
 }

@@ -11,9 +11,9 @@ use crate::settings::Settings;
 /// The time for which a run continues after its violation, in milliseconds.
 const AFTERMATH_MS: u64 = 400;
 
-/// The scenes, in the order of [`Switch::ALL`]. They are built once, so their texts may be leaked.
+/// The scenes, in the order of [`Switch::BASIC`]. They are built once, so their texts may be leaked.
 pub(super) static SCENES: LazyLock<Vec<Scene>> =
-    LazyLock::new(|| Switch::ALL.iter().copied().map(scene).collect());
+    LazyLock::new(|| Switch::BASIC.iter().copied().map(scene).collect());
 
 /// Returns the scene in which `switch` violates a guarantee.
 pub(crate) fn counterexample(switch: Switch) -> &'static Scene {

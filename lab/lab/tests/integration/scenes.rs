@@ -33,7 +33,7 @@ fn every_scene_shows_what_it_claims() {
 
 #[test]
 fn each_switch_violates_the_property_that_its_scene_names_until_it_is_turned_off() {
-    for switch in Switch::ALL {
+    for switch in Switch::BASIC {
         let name = format!("mistake-{}", switch.name());
         let scene = scenes().find(|scene| scene.name == name).expect("the switch has a scene");
         let verdict = |set: &str| play(&order(&[("scene", &name), ("set", set)])).verdict;
