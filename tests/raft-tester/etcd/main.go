@@ -18,6 +18,8 @@ import (
 var (
 	preVote     = flag.Bool("pre-vote", false, "set Config.PreVote")
 	checkQuorum = flag.Bool("check-quorum", false, "set Config.CheckQuorum")
+	stepDown    = flag.Bool("step-down-on-removal", false, "set Config.StepDownOnRemoval")
+	syncAlways  = flag.Bool("sync-always", false, "sync each write, even without Ready.MustSync")
 
 	stdout = bufio.NewWriterSize(os.Stdout, 1<<16)
 	stderr = bufio.NewWriter(os.Stderr)
@@ -39,7 +41,7 @@ type input struct {
 // The settings are the fields of `init`.
 type settings struct {
 	NodeID          string   `json:"node_id"`
-	NodeIDs         []string `json:"node_ids"`
+	Voters          []string `json:"voters"`
 	Seed            int64    `json:"seed"`
 	SnapshotEntries uint64   `json:"snapshot_entries"`
 	Stored          disk     `json:"stored"`
@@ -66,6 +68,12 @@ type state struct {
 	LogFrom       uint64            `json:"log_from"`
 	NextIndex     map[string]uint64 `json:"next_index,omitempty"`
 	MatchIndex    map[string]uint64 `json:"match_index,omitempty"`
+	Configuration configuration     `json:"configuration"`
+}
+
+type configuration struct {
+	Voters   []string `json:"voters,omitempty"`
+	Learners []string `json:"learners,omitempty"`
 }
 
 type entry struct {
@@ -105,6 +113,13 @@ func send(src, dest string, body object) {
 
 func nameOf(id uint64) string {
 	return "n" + strconv.FormatUint(id, 10)
+}
+
+func namesOf(ids []uint64) (names []string) {
+	for _, id := range ids {
+		names = append(names, nameOf(id))
+	}
+	return names
 }
 
 func idOf(name string) uint64 {

@@ -37,9 +37,12 @@ type node struct {
 	raft            *raft.RawNode
 	storage         *raft.MemoryStorage
 	store           store
+	members         *pb.ConfState
 	applied         uint64
 	snapshotEntries uint64
 	lastTickMs      int64
+	// The index of the latest applied membership change.
+	changedIndex uint64
 	// The requests to this node that have no response yet, by ID.
 	pending map[string]request
 	// The confirmed reads whose index has not been applied yet.
@@ -62,7 +65,7 @@ func start(nowMs int64, settings settings) *node {
 	}
 	stored := settings.Stored
 	if stored.Snapshot == nil {
-		stored.Snapshot = initialSnapshot(settings.NodeIDs)
+		stored.Snapshot = initialSnapshot(settings.Voters)
 	}
 	n.restore(stored.Snapshot)
 	check(n.storage.SetHardState(stored.HardState))
@@ -74,11 +77,12 @@ func start(nowMs int64, settings settings) *node {
 		Storage:       n.storage,
 		Applied:       n.applied,
 		// These limits are low, so that short runs reach them.
-		MaxSizePerMsg:   256,
-		MaxInflightMsgs: 4,
-		PreVote:         *preVote,
-		CheckQuorum:     *checkQuorum,
-		Logger:          &raft.DefaultLogger{Logger: log.New(stderr, "", 0)},
+		MaxSizePerMsg:     256,
+		MaxInflightMsgs:   4,
+		PreVote:           *preVote,
+		CheckQuorum:       *checkQuorum,
+		StepDownOnRemoval: *stepDown,
+		Logger:            &raft.DefaultLogger{Logger: log.New(stderr, "", 0)},
 	}))
 	return n
 }
@@ -112,16 +116,25 @@ func (n *node) step(in input) {
 		if n.raft.Propose(must(json.Marshal(request))) != nil {
 			n.reply(request, object{"type": "error", "code": 11})
 		}
+	case "add_voter", "add_learner", "remove", "transfer":
+		n.administer(request)
 	default:
-		if err := n.raft.Step(in.Body.Raft); !errors.Is(err, raft.ErrProposalDropped) {
+		err := n.raft.Step(in.Body.Raft)
+		if !errors.Is(err, raft.ErrProposalDropped) && !errors.Is(err, raft.ErrStepPeerNotFound) {
 			check(err)
 		}
 	}
 	for n.raft.HasReady() {
+		wasLeader := n.isLeader()
 		n.onReady(n.raft.Ready())
+		// In a real server, a request can arrive between any two Readys. A sole voter would
+		// otherwise win its election and commit its first entry in one step.
+		if n.isLeader() && !wasLeader {
+			break
+		}
 	}
 	n.compact()
-	n.idle(in.Body.Raft)
+	n.idle(in.Now, in.Body.Raft)
 }
 
 func (n *node) onReady(ready raft.Ready) {
@@ -157,13 +170,13 @@ func (n *node) persist(ready raft.Ready) {
 		changes.HardState = ready.HardState
 	}
 	if changes.HardState != nil || changes.Entries != nil {
-		n.write(changes)
+		n.write(changes, ready.MustSync || changes.Snapshot != nil || *syncAlways)
 	}
 }
 
-func (n *node) write(changes disk) {
+func (n *node) write(changes disk, sync bool) {
 	n.hasNewLog = n.hasNewLog || changes.Entries != nil
-	send(n.name, "lab", object{"type": "store", "values": changes})
+	send(n.name, "lab", object{"type": "store", "values": changes, "sync": sync})
 }
 
 func (n *node) restore(snapshot *pb.Snapshot) {
@@ -171,19 +184,27 @@ func (n *node) restore(snapshot *pb.Snapshot) {
 	n.store = newStore()
 	check(json.Unmarshal(snapshot.GetData(), &n.store))
 	n.applied = snapshot.GetMetadata().GetIndex()
+	n.members = snapshot.GetMetadata().GetConfState()
 }
 
 func (n *node) compact() {
-	if n.snapshotEntries == 0 || n.applied < n.snapshotIndex()+n.snapshotEntries {
+	isDue := n.snapshotEntries > 0 && n.applied >= n.snapshotIndex()+n.snapshotEntries
+	// A new member rejects a snapshot that does not list it.
+	isStale := n.snapshotIndex() > 0 && n.changedIndex > n.snapshotIndex()
+	if !isDue && !isStale {
 		return
 	}
-	snapshot := must(n.storage.CreateSnapshot(n.applied, nil, must(json.Marshal(n.store))))
+	snapshot := must(n.storage.CreateSnapshot(n.applied, n.members, must(json.Marshal(n.store))))
 	check(n.storage.Compact(n.applied))
-	n.write(disk{Snapshot: snapshot, Entries: n.entries()})
+	n.write(disk{Snapshot: snapshot, Entries: n.entries()}, true)
 }
 
 func (n *node) apply(entry *pb.Entry) {
 	n.applied = entry.GetIndex()
+	if entry.GetType() == pb.EntryConfChange {
+		n.applyChange(entry)
+		return
+	}
 	if len(entry.GetData()) == 0 {
 		return
 	}
@@ -213,12 +234,15 @@ func (n *node) reply(request request, response object) {
 }
 
 // idle ends a step. The message is the step's input, or nil.
-func (n *node) idle(message *pb.Message) {
+func (n *node) idle(nowMs int64, message *pb.Message) {
 	state := n.state()
 	body := object{"type": "idle", "wake": n.lastTickMs + tickMs}
 	// A heartbeat resets the election timer, so the next few ticks need no steps of their own.
 	if message.GetType() == pb.MsgHeartbeat && message.GetTerm() == state.Term {
 		body["wake"] = n.lastTickMs + electionTicks*tickMs
+	}
+	if n.raft.HasReady() {
+		body["wake"] = nowMs + 1
 	}
 	if !reflect.DeepEqual(state, n.reported) {
 		body["state"] = state
@@ -238,6 +262,7 @@ func (n *node) state() state {
 		StateMachine:  maps.Clone(n.store.Values),
 		SnapshotIndex: n.snapshotIndex(),
 		SnapshotTerm:  must(n.storage.Term(n.snapshotIndex())),
+		Configuration: configuration{namesOf(n.members.GetVoters()), namesOf(n.members.GetLearners())},
 		Log:           []entry{},
 		LogFrom:       must(n.storage.LastIndex()) + 1,
 	}
@@ -247,7 +272,7 @@ func (n *node) state() state {
 	if n.hasNewLog {
 		state.LogFrom = state.SnapshotIndex + 1
 		for _, stored := range n.entries() {
-			state.Log = append(state.Log, entry{stored.GetTerm(), stored.GetData()})
+			state.Log = append(state.Log, entry{stored.GetTerm(), commandOf(stored)})
 		}
 	}
 	if status.RaftState == raft.StateLeader {
@@ -259,6 +284,10 @@ func (n *node) state() state {
 		})
 	}
 	return state
+}
+
+func (n *node) isLeader() bool {
+	return n.raft.BasicStatus().RaftState == raft.StateLeader
 }
 
 func (n *node) snapshotIndex() uint64 {

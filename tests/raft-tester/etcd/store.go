@@ -1,14 +1,18 @@
 package main
 
-import "strconv"
+import (
+	"maps"
+	"strconv"
+)
 
-// A request is a client's `read`, `write` or `cas`. The last two are also the log's commands.
+// A request is a client's or the administrator's request. It is also the content of its entry.
 type request struct {
 	Type   string `json:"type"`
 	Key    string `json:"key"`
 	Value  int64  `json:"value,omitempty"`
 	From   int64  `json:"from,omitempty"`
 	To     int64  `json:"to,omitempty"`
+	Node   string `json:"node,omitempty"`
 	Client string `json:"client"`
 	MsgID  int    `json:"msg_id"`
 }
@@ -20,22 +24,29 @@ func (r request) id() string {
 // A store is the state machine. Its JSON is the content of a snapshot.
 type store struct {
 	Values map[string]int64
-	// The IDs of all applied requests. If the network duplicates a proposal that a follower has
-	// forwarded, the library appends it twice.
-	Applied map[string]bool
+	// The latest request of each client. A request is appended twice if its client repeats it, or
+	// if the network duplicates a proposal that a follower has forwarded.
+	Sessions map[string]session
+}
+
+type session struct {
+	MsgID    int
+	Response object
 }
 
 func newStore() store {
-	return store{Values: map[string]int64{}, Applied: map[string]bool{}}
+	return store{Values: map[string]int64{}, Sessions: map[string]session{}}
 }
 
-// apply executes a committed request, and returns its response, or nil for a duplicate.
+// apply executes a committed request once, and returns its response, or nil if that is forgotten.
 func (s store) apply(r request) object {
-	if s.Applied[r.id()] {
+	switch latest := s.Sessions[r.Client].MsgID; {
+	case r.MsgID < latest:
 		return nil
+	case r.MsgID > latest:
+		s.Sessions[r.Client] = session{r.MsgID, s.execute(r)}
 	}
-	s.Applied[r.id()] = true
-	return s.execute(r)
+	return maps.Clone(s.Sessions[r.Client].Response)
 }
 
 func (s store) execute(r request) object {
