@@ -21,6 +21,9 @@ for await (const line of createInterface({ input: process.stdin })) {
     const log = Array.from({ length: 4000 }, (_, at) => ({ term: 1e18 + at * 1024, command: '<'.repeat(100) }));
     state = me === 'n1' ? { role: 'leader', term: 1e19, snapshot_index: 4e9, log, next_index: { n2: 1e19, n99: 1 } } : undefined;
     send('n2', { type: 'é'.repeat(1 << 19), text: '<'.repeat(1 << 20) });
+  } else if (mode === 'learner') {
+    // n3 has lost the learner n2 from its configuration.
+    state = { role: 'follower', term: 1, configuration: { voters: ['n1'], learners: me === 'n3' && !isInit ? [] : ['n2'] } };
   } else if (mode === 'snapshot') {
     // The snapshot of n2 contradicts a committed entry that is far from the end of the logs.
     const log = Array.from({ length: 60 }, (_, command) => ({ term: 1, command }));

@@ -71,6 +71,13 @@ test('a report marks the node and the entry, and shows the term of a snapshot', 
   assert.equal(await page.locator('.logs .marked, .violator, .involved').count(), 0);
 });
 
+test('a report shows learners, and the node with the wrong configuration', async (t) => {
+  const page = await report(t, ['--nodes', '3', ...badNode('learner').with(1, 'membership')]);
+  assert.equal(await text(page, '.ring .violator .name'), 'n3');
+  assert.match(await text(page, '.ring'), /learner.*non-member/s);
+  assert.doesNotMatch(await text(page, '.summary'), /No node has reported/);
+});
+
 test('on a laptop, the playback controls cover no part of the failure', async (t) => {
   for (const [mistake, evidence] of [['commit-old-terms', '.logs'], ['respond-before-commit', '.requests']]) {
     const page = await report(t, ['--stage', 'replication', '--', BINARY, 'lab', 'node', '--mistake', mistake], LAPTOP);

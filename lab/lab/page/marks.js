@@ -15,6 +15,8 @@
 
 /** A member's name as a word of its own, which excludes the strings in quoted JSON. */
 const MEMBER = /(?<=^| )n(\d+)(?=$|[ ,;:'@])/g;
+/** A quoted configuration, whose members are not all involved. */
+const CONFIGURATION = /“voters [^”]*”/g;
 const INDEX = /(?<=^| )(?:(?:entry|matchIndex|lastApplied|commitIndex goes back from) (\d+)|(\d+)@\d)/;
 
 /** @type {Marks} */
@@ -25,7 +27,7 @@ export function marksOf(run) {
   if (!run.verdict) return NO_MARKS;
   const { cause, t, machine: violator } = run.verdict;
   const requests = run.requests.filter((request) => request.asked <= t && isNamed(request, run.verdict));
-  const ids = [...cause.matchAll(MEMBER)].map(([, id]) => Number(id));
+  const ids = [...cause.replace(CONFIGURATION, '').matchAll(MEMBER)].map(([, id]) => Number(id));
   const machines = new Map();
   for (let machine = 0; machine < run.machines; machine++) {
     const isInvolved = ids.includes(run.stateAt(machine, t).id) || requests.some((request) => request.machine === machine);

@@ -26,10 +26,10 @@ export function summary(player, { steps, replay, omitted, exchanges }) {
   const completeFrom = Math.max(run.completeFrom, omitted && exchanges[0].t);
   return html('section', { class: 'box summary' },
     html('h2', {}, run.verdict ? `The run has ${count}` : `The run passes, with ${count}`),
-    steps.length > 0 && html('p', { class: 'quiet' }, 'Faults (red), repairs and requests. Choose one to see it described.'),
+    steps.length > 0 && html('p', { class: 'quiet' }, 'Faults (red), repairs and requests. Choose one to go to its time.'),
     html('ol', { class: 'steps' }, ...steps.map(([t, text, isFault]) =>
       html('li', { class: isFault && 'fault' }, html('button', { onclick: () => player.rest(t) }, html('time', {}, String(t)), ` ${text}`)))),
     html('p', { class: 'quiet' }, 'Replay: ', html('code', {}, replay)),
     completeFrom + omitted > 0 && html('p', { class: 'quiet' }, `This run is very large, so the report has gaps up to ${completeFrom.toFixed(0)} ms.`),
-    run.stateAt(0, run.length).does !== '' && html('p', { class: 'quiet' }, 'No node has reported a term or a log in the state of its idle, so none can be shown.'));
+    run.stateAt(0, run.length).does === 'running' && html('p', { class: 'quiet' }, 'No node has reported a term or a log in the state of its idle, so none can be shown.'));
 }

@@ -11,7 +11,7 @@ use crate::settings::Settings;
 /// The time for which a run continues after its violation, in milliseconds.
 const AFTERMATH_MS: u64 = 400;
 
-/// The scenes, in the order of [`Switch::BASIC`]. They are built once, so their texts may be leaked.
+/// The scenes, in the order of [`Switch::BASIC`]. They are built once, so their texts may leak.
 pub(super) static SCENES: LazyLock<Vec<Scene>> =
     LazyLock::new(|| Switch::BASIC.iter().copied().map(scene).collect());
 

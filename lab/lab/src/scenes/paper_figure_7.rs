@@ -44,7 +44,7 @@ pub(super) const SCENE: Scene = Scene {
         ),
     ],
     settings: Settings { members: 7, disks: DISKS, length: 540, ..Settings::PAPER },
-    script: "20 timeout n1, 400 put n1 a",
+    script: "20 timeout n1, 400 write n1 a",
     facts,
 };
 

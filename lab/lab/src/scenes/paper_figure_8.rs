@@ -36,9 +36,9 @@ pub(super) const SCENE: Scene = Scene {
         ),
     ],
     settings: Settings { members: 5, disks: DISKS, length: 720, ..Settings::PAPER },
-    script: "20 timeout n1, 80 split n1 n2, 90 put n1 a, 130 crash n1, 140 heal, 150 timeout n5, \
-             200 cut n5, 205 put n5 b, 240 crash n5, 250 heal, 250 start n1, 255 timeout n1, \
-             290 timeout n1, 306 cut n1 n4, 385 cut n1, 390 put n1 c, 425 crash n1, 425 heal, \
+    script: "20 timeout n1, 80 split n1 n2, 90 write n1 a, 130 crash n1, 140 heal, 150 timeout n5, \
+             200 cut n5, 205 write n5 b, 240 crash n5, 250 heal, 250 start n1, 255 timeout n1, \
+             290 timeout n1, 306 cut n1 n4, 385 cut n1, 390 write n1 c, 425 crash n1, 425 heal, \
              425 start n5, 430 timeout n5, 465 timeout n5, 570 start n1",
     facts,
 };

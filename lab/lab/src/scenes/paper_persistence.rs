@@ -26,8 +26,9 @@ pub(super) const SCENE: Scene = Scene {
         ),
     ],
     settings: Settings { length: 520, ..Settings::PAPER },
-    script: "20 timeout n1, 100 put n1 a, 135 put n1 b, 230 crash n1, 230 crash n2, 230 crash n3, \
-             270 start n1, 270 start n2, 270 start n3, 310 timeout n2, 400 get n2 a",
+    script: "20 timeout n1, 100 write n1 a, 135 write n1 b, 230 crash n1, 230 crash n2, \
+             230 crash n3, 270 start n1, 270 start n2, 270 start n3, 310 timeout n2, \
+             400 read n2 a",
     facts,
 };
 

@@ -30,8 +30,8 @@ pub(super) const SCENE: Scene = Scene {
         ),
     ],
     settings: Settings { length: 460, ..Settings::PAPER },
-    script: "20 timeout n1, 100 put n1 a, 180 cut n3, 185 put n1 b, 215 put n1 c, 245 put n1 d, \
-             285 heal",
+    script: "20 timeout n1, 100 write n1 a, 180 cut n3, 185 write n1 b, 215 write n1 c, \
+             245 write n1 d, 285 heal",
     facts,
 };
 

@@ -29,8 +29,8 @@ pub(super) const SCENE: Scene = Scene {
         ),
     ],
     settings: Settings { checkpoint: 3, length: 420, ..Settings::PAPER },
-    script: "20 timeout n1, 80 crash n3, 100 put n1 a, 130 put n1 b, 160 put n1 c, 210 put n1 d, \
-             280 start n3",
+    script: "20 timeout n1, 80 crash n3, 100 write n1 a, 130 write n1 b, 160 write n1 c, \
+             210 write n1 d, 280 start n3",
     facts,
 };
 

@@ -157,7 +157,13 @@ fn parse_step(line: &str, engine: Engine, machines: usize, length_us: u64) -> Re
         if at_us % 1_000 != 0 {
             return Err("the paper's Raft runs in whole milliseconds".to_owned());
         }
-        let effect = Effect::Tester(tenure_raft_tester::Action::parse(&text, machines)?);
+        let effect = match tenure_raft_tester::Action::parse(&text, machines)? {
+            // A scene's steps have fixed times, and the paper's Raft has fixed members.
+            tenure_raft_tester::Action::Elect(_) | tenure_raft_tester::Action::Admin(..) => {
+                return Err("only the scripts of tenure lab test have this verb".to_owned());
+            }
+            action => Effect::Tester(action),
+        };
         return Ok(Step { at_us, text, effect, named: None });
     }
     let (words, name) = split_name(verb, &words)?;

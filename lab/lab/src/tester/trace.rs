@@ -95,6 +95,20 @@ struct Log {
 }
 
 impl StateConverter {
+    /// Returns the word that replaces a node's role in the picture; empty for none.
+    fn role_name(&self, StateChange { node, state, .. }: &StateChange) -> &'static str {
+        match state.role {
+            _ if !self.has_states => "running",
+            protocol::Role::Follower if state.configuration.learners.contains(node) => "learner",
+            protocol::Role::Follower
+                if state.term > 0 && !state.configuration.members().contains(node) =>
+            {
+                "non-member"
+            }
+            _ => "",
+        }
+    }
+
     /// Returns the state, and the size of its log in bytes if that has changed.
     fn convert(&self, change: &StateChange) -> (Seen, usize) {
         let node = &*change.state;
@@ -118,11 +132,18 @@ impl StateConverter {
         };
         let followers =
             (0..self.nodes).map(NodeId).filter(|id| role == Role::Leader && *id != change.node);
+        let is_everybody = node.configuration.voters.len() == self.nodes
+            && node.configuration.old_voters.is_empty();
         let state = State {
             id: change.node.0 as u64 + 1,
             health,
             role,
-            does: if self.has_states { "" } else { "running" },
+            does: self.role_name(change),
+            members: if is_everybody {
+                Rc::default()
+            } else {
+                node.configuration.to_string().into()
+            },
             term: node.term,
             vote: node.voted_for.map_or(0, |id| id.0 as u64 + 1),
             timer: (change.timer_ms.filter(|_| role != Role::Leader))
