@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::Value;
+
 use super::Transition;
 use crate::protocol::{NodeId, Role};
 use crate::rule::{Finding, Rule};
@@ -100,6 +102,10 @@ impl Timers {
         if !message.is_reply_in_term || message.term <= state.term {
             return None;
         }
+        // A reply may come from a layer below Raft, such as a handshake.
+        if !has_term(&serde_json::from_str(&message.body).ok()?, message.term) {
+            return None;
+        }
         // A node may discard a reply for which it no longer waits, but not all replies.
         timer.ignored_replies += 1;
         let cause = format!(
@@ -171,4 +177,11 @@ impl Timer {
             format!("{} times out after {length_ms} ms, {count} times in a row", change.node);
         (count >= EQUAL_TIMEOUTS).then_some((Rule::RandomizedTimeout, cause))
     }
+}
+
+/// Whether `body` has `term`, at any depth, in a field whose name ends with that word.
+fn has_term(body: &Value, term: u64) -> bool {
+    body.as_object().into_iter().flatten().any(|(name, value)| {
+        (name.to_lowercase().ends_with("term") && *value == term) || has_term(value, term)
+    })
 }

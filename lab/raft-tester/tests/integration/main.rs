@@ -277,3 +277,27 @@ fn quorums_that_need_not_overlap_are_refused() {
         assert!(cause.contains("must overlap"), "{cause}");
     }
 }
+
+#[test]
+fn only_a_reply_that_has_a_newer_term_must_depose_a_leader() {
+    for (reply, expected) in [
+        (json!({ "type": "connect", "sequence": 2 }), None),
+        (json!({ "type": "reply", "raft": { "Term": 2 } }), Some(Rule::NewerTerm)),
+    ] {
+        let leader = json!({ "role": "leader", "term": 1 });
+        let follower = idle(Some(1_000), &json!({ "role": "follower", "term": 2 }));
+        let respond = |input: &Value| {
+            let wake = input["now"].as_u64().map(|now| now + 30);
+            match (input["src"].as_str(), input["dest"] == "n1") {
+                (Some("n2"), _) => vec![idle(wake, &leader)],
+                (_, true) => vec![line("n2", &json!({ "type": "ping" })), idle(wake, &leader)],
+                (Some("n1"), _) => {
+                    vec![line("n1", &reply).replacen("n1", "n2", 1), follower.clone()]
+                }
+                _ => vec![follower.clone()],
+            }
+        };
+        let trace = play(&mut Canned { respond, output: VecDeque::new() }, &Plan::new(2, 1, 600));
+        assert_eq!(rule(trace), expected, "{reply}");
+    }
+}
