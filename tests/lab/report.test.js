@@ -10,6 +10,7 @@ import { pathToFileURL } from 'node:url';
 import { BINARY, drawn, launch, open, press } from './browser.js';
 
 const LAPTOP = { viewport: { width: 1366, height: 768 } };
+const NO_FAULTS = ['--seed', '4', '--nodes', '3'];
 
 let browser;
 const scratch = mkdtempSync(join(tmpdir(), 'tenure-reports-'));
@@ -57,7 +58,7 @@ test('a report opens at the violation, and steps through the output of one node'
 });
 
 test('a report marks the node and the entry, and shows the term of a snapshot', async (t) => {
-  const page = await report(t, badNode('snapshot'), LAPTOP);
+  const page = await report(t, [...NO_FAULTS, ...badNode('snapshot')], LAPTOP);
   assert.equal(await text(page, '.ring .violator .name'), 'n2');
   assert.deepEqual(await page.locator('.ring .involved .name').allTextContents(), ['n1']);
   assert.equal(await text(page, '.logs .head.marked'), '20');
@@ -72,7 +73,7 @@ test('a report marks the node and the entry, and shows the term of a snapshot', 
 });
 
 test('a report shows learners, and the node with the wrong configuration', async (t) => {
-  const page = await report(t, ['--nodes', '3', ...badNode('learner').with(1, 'membership')]);
+  const page = await report(t, [...NO_FAULTS, ...badNode('learner').with(1, 'membership')]);
   assert.equal(await text(page, '.ring .violator .name'), 'n3');
   assert.match(await text(page, '.ring'), /learner.*non-member/s);
   assert.doesNotMatch(await text(page, '.summary'), /No node has reported/);

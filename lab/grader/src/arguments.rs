@@ -45,6 +45,7 @@ pub enum Command {
         2 if the test cannot be run.\n\n\
         Examples:\n  tenure lab test --stage election -- python3 raft.py\n  \
         tenure lab test -- tenure lab node --mistake commit-old-terms")]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct TestArguments {
     /// The stages to run [default: election to kv]
     #[arg(long = "stage", value_name = "NAME", value_delimiter = ',', value_parser = stage())]

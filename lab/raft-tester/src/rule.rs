@@ -107,6 +107,7 @@ impl Rule {
         self.texts().1
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table")]
     fn texts(self) -> (&'static str, &'static str) {
         match self {
             Rule::ElectionSafety => {

@@ -26,7 +26,26 @@ use storage::Storage;
 /// Plays `plan` until it ends or violates a rule. A deterministic program always gives the same
 /// trace for the same plan.
 pub fn play(program: &mut dyn Program, plan: &Plan) -> Trace {
-    Cluster::run(program, plan, |cluster| cluster.follow_script())
+    Cluster::run(program, plan, follow_script)
+}
+
+/// Executes the plan's steps, and waits for the end of its script.
+pub(crate) fn follow_script(cluster: &mut Cluster<'_>) -> Result<(), Violation> {
+    let plan = cluster.plan;
+    let timeout_ms = cluster.capabilities.timeout_ms();
+    let scaled = |ms: u64| ms * timeout_ms / plan.election_timeout_ms.unwrap_or(timeout_ms);
+    let mut steps: Vec<&Step> = plan.steps.iter().filter(|it| it.at_ms <= plan.length_ms).collect();
+    steps.sort_by_key(|step| step.at_ms);
+    let mut waited_ms = 0;
+    for step in steps {
+        cluster.run_until(scaled(step.at_ms) + waited_ms, |_| false)?;
+        cluster.apply(match step.action {
+            Action::Hold(link, nth, ms) => Action::Hold(link, nth, scaled(ms)),
+            ref action => action.clone(),
+        })?;
+        waited_ms = cluster.now_ms - scaled(step.at_ms);
+    }
+    cluster.run_until(scaled(plan.length_ms) + waited_ms, |_| false).map(drop)
 }
 
 /// The environment of one node.
@@ -122,26 +141,6 @@ impl Cluster<'_> {
             violation: result.err().filter(|_| !is_cut_short),
             ..cluster.trace
         }
-    }
-
-    /// Executes the plan's steps, and waits for the end of its script.
-    pub(crate) fn follow_script(&mut self) -> Result<(), Violation> {
-        let plan = self.plan;
-        let timeout_ms = self.capabilities.timeout_ms();
-        let scaled = |ms: u64| ms * timeout_ms / plan.election_timeout_ms.unwrap_or(timeout_ms);
-        let mut steps: Vec<&Step> =
-            plan.steps.iter().filter(|it| it.at_ms <= plan.length_ms).collect();
-        steps.sort_by_key(|step| step.at_ms);
-        let mut waited_ms = 0;
-        for step in steps {
-            self.run_until(scaled(step.at_ms) + waited_ms, |_| false)?;
-            self.apply(match step.action {
-                Action::Hold(link, nth, ms) => Action::Hold(link, nth, scaled(ms)),
-                ref action => action.clone(),
-            })?;
-            waited_ms = self.now_ms - scaled(step.at_ms);
-        }
-        self.run_until(scaled(plan.length_ms) + waited_ms, |_| false).map(drop)
     }
 
     fn exemptions(&self) -> Vec<&'static str> {

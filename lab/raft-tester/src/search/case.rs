@@ -1,7 +1,7 @@
 //! A test case: the cluster and the attacks that a stage and a seed determine.
 
 use super::nemesis::{self, Attack};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, follow_script};
 use crate::plan::{Ending, Plan};
 use crate::program::Program;
 use crate::random::Random;
@@ -33,7 +33,7 @@ pub struct Run {
 impl Run {
     /// Plays a script. The run's plan has the steps as they were executed, at their actual times.
     pub fn of_script(program: &mut dyn Program, plan: &Plan) -> Run {
-        Run::record(program, plan, |cluster| cluster.follow_script())
+        Run::record(program, plan, follow_script)
     }
 
     fn record(
@@ -84,6 +84,7 @@ impl Case {
     }
 
     /// Returns the same case with this number of nodes, which must be at least 1.
+    #[must_use]
     pub fn with_nodes(mut self, nodes: usize) -> Case {
         assert!(nodes > 0, "a cluster has a node");
         self.plan.nodes = nodes;

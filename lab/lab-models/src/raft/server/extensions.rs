@@ -22,18 +22,18 @@ pub(super) struct Contacts {
     loyal_until_ms: u64,
     elected_ms: u64,
     /// The time at which this leader sent the latest request to which each follower has replied.
-    confirmed_ms: BTreeMap<NodeId, u64>,
+    confirmations: BTreeMap<NodeId, u64>,
 }
 
 impl Contacts {
     pub(super) fn new(io: &Io) -> Contacts {
         let loyal_until_ms = if io.is_on(Switch::ForgetLease) { 0 } else { io.now_ms + LEASE_MS };
-        Contacts { loyal_until_ms, elected_ms: 0, confirmed_ms: BTreeMap::new() }
+        Contacts { loyal_until_ms, elected_ms: 0, confirmations: BTreeMap::new() }
     }
 
     pub(super) fn on_elected(&mut self, now_ms: u64) {
         self.elected_ms = now_ms;
-        self.confirmed_ms.clear();
+        self.confirmations.clear();
     }
 }
 
@@ -52,8 +52,8 @@ impl Server {
                 self.contacts.loyal_until_ms = self.io.now_ms + LEASE_MS;
             }
             Rpc::AppendEntriesReply { .. } if is_current && sent_ms >= self.contacts.elected_ms => {
-                let confirmed_ms = self.contacts.confirmed_ms.entry(from).or_default();
-                *confirmed_ms = sent_ms.max(*confirmed_ms);
+                let latest_ms = self.contacts.confirmations.entry(from).or_default();
+                *latest_ms = sent_ms.max(*latest_ms);
             }
             _ => {}
         }
@@ -65,7 +65,7 @@ impl Server {
     }
 
     fn is_confirmed_within(&self, duration_ms: u64) -> bool {
-        let times = self.contacts.confirmed_ms.values();
+        let times = self.contacts.confirmations.values();
         self.is_majority(1 + times.filter(|ms| self.io.now_ms < *ms + duration_ms).count())
     }
 

@@ -45,9 +45,9 @@ impl Nemesis<'_, '_> {
         let successor = self.leader();
         let mut others = self.voters();
         others.retain(|node| ![leader, successor, removed].contains(node));
-        let side = [leader].into_iter().chain(self.random.pick(&others)).collect();
+        let allies = [leader].into_iter().chain(self.random.pick(&others)).collect();
         self.cluster.apply(Action::Heal(Links::All))?;
-        self.cut(Links::Around(side))?;
+        self.cut(Links::Around(allies))?;
         self.complete_change(successor, Change::Remove, leader)?;
         self.complete(successor, Operation::Write, 'a')?;
         self.await_successor(successor, false)?;

@@ -30,6 +30,7 @@ pub(super) struct Attack {
 type Kind = fn(&mut Nemesis<'_, '_>) -> Result<(), Violation>;
 
 const REPAIR: Kind = |it| it.repair();
+const CUT_AROUND_MAJORITY: Kind = |it| it.cut_around_majority();
 const REQUESTS: Kind = |it| it.await_leader().and_then(|()| it.send_requests());
 
 /// The kinds of attack, each with its first stage and its maximum weight.
@@ -72,7 +73,7 @@ pub(super) fn draw(stage: Stage, random: &mut Random) -> Vec<Attack> {
     let count = MIN_ATTACKS + random.below(3 * MIN_ATTACKS);
     let mut kinds: Vec<Kind> = (0..count).filter_map(|_| random.pick(&mix)).collect();
     if stage == Stage::Availability {
-        kinds.push(|it| it.cut_around_majority());
+        kinds.push(CUT_AROUND_MAJORITY);
     }
     kinds.into_iter().map(|kind| Attack { kind, seed: random.below(u64::MAX) }).collect()
 }
