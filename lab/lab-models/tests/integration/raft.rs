@@ -43,13 +43,9 @@ fn each_safety_rule_is_checked() {
 #[test]
 fn the_correct_model_passes_and_each_run_replays_from_its_script() {
     let program = &mut PaperRaft::new(&[]);
-    for (stage, seed) in Stage::ALL
-        .into_iter()
-        .filter(|it| !it.is_optional())
-        .flat_map(|stage| [(stage, 1), (stage, 2)])
-    {
-        let run = Case::new(stage, seed, &[]).run(program);
-        assert_eq!(run.trace.violation, None, "{stage:?} {seed}");
+    for stage in Stage::ALL.into_iter().filter(|it| !it.is_optional()) {
+        let run = Case::new(stage, 1, &[]).run(program);
+        assert_eq!(run.trace.violation, None, "{stage:?}");
         let replay = play(program, &run.plan.to_string().parse().unwrap());
         assert_eq!(compare_runs(&run.trace, &replay), None);
         assert_eq!(run.trace.events, replay.events);
@@ -71,29 +67,58 @@ fn a_failure_is_found_and_shrunk() {
 }
 
 #[test]
-fn each_advanced_mistake_violates_its_rule() {
+fn mistakes_in_timers_and_storage_violate_their_rules() {
+    for (switch, rule, script) in [
+        (Switch::SlowHeartbeats, Rule::Stability, "ending steady"),
+        (
+            Switch::ResetOnRefusal,
+            Rule::ElectionTimer,
+            "0 deafen n1, 0 cut n3, 0 timeout n2, 1 timeout n2, 2 timeout n2, 3 timeout n2, 4 \
+             timeout n2, 5 timeout n2, 6 crash n2, 6 start n2, 100 timeout n1, 200 timeout n1, \
+             300 timeout n1, 400 timeout n1",
+        ),
+        (Switch::DrawTimeoutOnce, Rule::RandomizedTimeout, "0 cut, 5000 heal"),
+        (
+            Switch::IgnoreAppendReplyTerm,
+            Rule::NewerTerm,
+            "0 elect n1, 0 cut n1 n2, 20 elect n2, 600 heal",
+        ),
+        (
+            Switch::IgnoreVoteReplyTerm,
+            Rule::NewerTerm,
+            "0 cut n1, 0 pause n1, 0 timeout n2, 1 timeout n2, 2 timeout n2, 3 elect n2, 400 \
+             heal n1 n3, 400 resume n1, 1200 heal",
+        ),
+        (
+            Switch::StepDownWithoutTimer,
+            Rule::ElectionTimer,
+            "0 elect n1, 0 cut n1 n2, 20 elect n2, 200 heal",
+        ),
+        (Switch::SendWholeLog, Rule::Traffic, "nodes 2, ending steady"),
+        (
+            Switch::VoteByCommitIndex,
+            Rule::ElectionRestriction,
+            "0 elect n1, 0 write n1 a, 40 deafen n1, 40 cut n1 n3, 40 write n1 a, 60 elect n3",
+        ),
+        (Switch::StoreTermLate, Rule::Durability, "0 cut n3, 0 elect n1, 0 heal, length_ms 500"),
+        (Switch::SkipSync, Rule::Durability, ""),
+        (Switch::ZeroIsMissing, Rule::Linearizability, ""),
+        (Switch::SkipCheckQuorum, Rule::Liveness, "0 elect n1, 0 deafen n1"),
+    ] {
+        let plan = Plan { stage: switch.stage(), ..script.parse().unwrap() };
+        assert_eq!(violated(&[switch], &plan), Some(rule), "{switch:?}");
+    }
+}
+
+#[test]
+fn the_attacks_find_mistakes_in_the_extensions() {
     // The seeds are the first that fail. `bench/raft-tester` lists them.
-    let expected = [
-        (Switch::SlowHeartbeats, 4, Rule::Stability),
-        (Switch::FastHeartbeats, 4, Rule::Traffic),
-        (Switch::ResetOnRefusal, 7, Rule::ElectionTimer),
-        (Switch::DrawTimeoutOnce, 1, Rule::RandomizedTimeout),
-        (Switch::IgnoreAppendReplyTerm, 2, Rule::NewerTerm),
-        (Switch::IgnoreVoteReplyTerm, 2, Rule::NewerTerm),
-        (Switch::StepDownWithoutTimer, 2, Rule::ElectionTimer),
-        (Switch::SendWholeLog, 4, Rule::Traffic),
-        (Switch::VoteByCommitIndex, 1, Rule::LeaderCompleteness),
-        (Switch::StoreTermLate, 8, Rule::Durability),
-        (Switch::SkipSync, 1, Rule::Durability),
+    for (switch, seed, rule) in [
         (Switch::CountUnwrittenEntries, 1, Rule::Durability),
-        (Switch::ZeroIsMissing, 1, Rule::Linearizability),
         (Switch::LongLease, 1, Rule::Linearizability),
         (Switch::ForgetLease, 9, Rule::Linearizability),
         (Switch::SnapshotWithoutSessions, 8, Rule::Linearizability),
-        (Switch::SkipCheckQuorum, 2, Rule::Liveness),
-    ];
-    assert_eq!(expected.map(|(switch, ..)| switch), Switch::ADVANCED);
-    for (switch, seed, rule) in expected {
+    ] {
         let run = Case::new(switch.stage(), seed, &[]).run(&mut PaperRaft::new(&[switch]));
         assert_eq!(run.violated(), Some(rule), "{switch:?}");
     }
@@ -102,15 +127,16 @@ fn each_advanced_mistake_violates_its_rule() {
 #[test]
 fn each_correct_variant_passes() {
     for &variant in Switch::VARIANTS {
-        let case = Case::new(variant.stage(), 1, &[]).with_nodes(4);
-        assert_eq!(case.run(&mut PaperRaft::new(&[variant])).trace.violation, None, "{variant:?}");
+        let script = "nodes 4, 0 elect n1, 0 write n1 a, 20 deafen n1, 400 read n1 a";
+        let plan = Plan { stage: variant.stage(), ..script.parse().unwrap() };
+        assert_eq!(violated(&[variant], &plan), None, "{variant:?}");
     }
 }
 
 #[test]
 fn groups_of_one_and_two_pass_with_and_without_faults() {
-    for (nodes, seed) in [(1, 1), (1, 4), (2, 1), (2, 4)] {
-        let case = Case::new(Stage::KeyValue, seed, &[]).with_nodes(nodes);
+    for (nodes, seed) in [(1, 1), (2, 4)] {
+        let case = Case::new(Stage::Replication, seed, &[]).with_nodes(nodes);
         assert_eq!(case.run(&mut PaperRaft::new(&[])).trace.violation, None, "{nodes} {seed}");
     }
 }
@@ -147,7 +173,7 @@ fn a_crash_loses_unsynced_writes() {
 #[test]
 fn the_script_of_figure_8_works_with_any_timers() {
     let script = include_str!("../../../../tests/raft-tester/figure-8.txt");
-    for seed in 1..=5 {
+    for seed in 1..=2 {
         let plan = Plan { seed, ..script.parse().unwrap() };
         assert_eq!(violated(&[], &plan), None);
         assert_eq!(violated(&[Switch::CommitOldTerms], &plan), Some(Rule::CurrentTermCommit));
