@@ -44,6 +44,10 @@ const STRING_OF: &str = "string of ";
 /// as an enum that is written as its name or number.
 const CHECKED: &str = "checked";
 
+/// The checksum of a default whose required parts are all zero, false or empty. It is a constant,
+/// because the encoding of that value depends on which fields are required.
+const ZERO: u32 = 1;
+
 /// The structure of a serde type, as a tree. Each node is a type, or a field or variant with its
 /// type.
 #[doc(hidden)]
@@ -71,7 +75,7 @@ pub struct Shape {
 /// The value that a field gets when it is missing from the input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct FieldDefault {
-    /// The checksum of the encoded value, if it is one of the usual defaults.
+    /// The checksum of the value, if it is one of the usual defaults. A `Some` adds 1 to it.
     checksum: Option<u32>,
     /// Whether the field is not written when it has this value.
     is_skipped: bool,
@@ -93,9 +97,15 @@ impl Schema {
 
     /// Returns a checksum of the schema, which distinguishes releases of the same feature level.
     /// Returns `None` for an empty schema.
+    ///
+    /// Defaults count only if they are skipped. The others may come from a clock or from the
+    /// environment, and so differ between the processes of one release.
     pub(crate) fn hash(&self) -> Option<NonZeroU32> {
         let mut bytes = Vec::new();
-        self.encode(&mut bytes);
+        let mut schema = self.clone();
+        Arc::make_mut(&mut schema.command).retain_skipped_defaults();
+        Arc::make_mut(&mut schema.state).retain_skipped_defaults();
+        schema.encode(&mut bytes);
         (!self.is_empty()).then(|| NonZeroU32::MIN | crc32c::crc32c(&bytes))
     }
 
@@ -175,6 +185,11 @@ impl Shape {
         }
     }
 
+    fn retain_skipped_defaults(&mut self) {
+        self.default = self.default.filter(|default| default.is_skipped);
+        self.children.iter_mut().for_each(Shape::retain_skipped_defaults);
+    }
+
     fn check_skipped_defaults(&self, path: &str) -> Result<(), String> {
         if let Some(FieldDefault { checksum: None, is_skipped: true }) = self.default {
             return Err(path.to_owned());
@@ -191,10 +206,28 @@ impl Shape {
         }
         match (older.default, self.default) {
             (Some(old), Some(new)) => {
-                (old.is_skipped || new.is_skipped) && old.checksum != new.checksum
+                (old.is_skipped || new.is_skipped)
+                    && (old.checksum != new.checksum || self.changes_zero(older, old.checksum))
             }
             (Some(old), None) => old.is_skipped && self.is_required,
             (None, _) => false,
+        }
+    }
+
+    /// Whether a part of the default with this checksum is zero in one release, where its field is
+    /// required, and has another default in the other release.
+    fn changes_zero(&self, older: &Shape, checksum: Option<u32>) -> bool {
+        let part = |field: &Shape| field.default.map_or(Some(ZERO), |default| default.checksum);
+        let mut pairs = older.children.iter().filter_map(|old| Some((self.child(&old.name)?, old)));
+        match (&*self.kind, checksum) {
+            ("struct" | "tuple", Some(ZERO)) => pairs.any(|(new, old)| {
+                new.is_required != old.is_required && part(new) != part(old)
+                    || new.changes_zero(old, part(old))
+            }),
+            ("option", Some(checksum)) if checksum > ZERO => {
+                pairs.any(|(new, old)| new.changes_zero(old, Some(checksum - 1)))
+            }
+            _ => false,
         }
     }
 

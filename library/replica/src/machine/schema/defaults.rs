@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::samples::TEXTS;
-use super::{FieldDefault, Shape};
+use super::{FieldDefault, Shape, ZERO};
 use crate::machine::msgpack::token::Token;
 use crate::machine::msgpack::{self, COMMAND_DEPTH, SKIPPED, skip};
 
@@ -77,9 +77,11 @@ impl Tracer<'_> {
     /// Records the default of a field, which the type has written as `default`.
     fn identify(&self, field: &mut Shape, template: &Template, default: &[u8]) {
         let is_default = |candidate: &Vec<u8>| {
-            self.observe(template, candidate, &template.path).as_deref() == Some(default)
+            self.observe(template, candidate, &template.path)
+                .is_some_and(|it| is_alike(field, &it, default))
         };
-        let checksum = candidates(field).into_iter().find(is_default).map(|it| crc32c::crc32c(&it));
+        let checksum =
+            candidates(field).into_iter().find(is_default).map(|it| checksum(field, &it));
         // The candidates do not cover the fields and variants of an opaque type.
         if checksum.is_none() && field.is_opaque() {
             return;
@@ -158,6 +160,47 @@ impl Tracer<'_> {
         self.ancestors.pop();
         sample
     }
+}
+
+fn checksum(shape: &Shape, candidate: &[u8]) -> u32 {
+    if zero(shape).as_deref() == Some(candidate) {
+        ZERO
+    } else if shape.kind == "option" {
+        checksum(&shape.children[0], candidate).wrapping_add(1)
+    } else {
+        crc32c::crc32c(candidate)
+    }
+}
+
+/// Whether two encoded values are equal, apart from what may vary each time that a default is
+/// built: the order of a hash table, and optional fields with an unusual default, such as the time.
+fn is_alike(shape: &Shape, first: &[u8], second: &[u8]) -> bool {
+    let has_children =
+        |mut value: &[u8]| Token::read(&mut value).is_some_and(|it| it.children() > 0);
+    if !has_children(first) || !has_children(second) {
+        return first == second;
+    }
+    let is_alike_at = |child, step| match (find(first, &step), find(second, &step)) {
+        (Some(first), Some(second)) => is_alike(child, first, second),
+        (first, second) => first == second,
+    };
+    let children = shape.children.iter();
+    match &*shape.kind {
+        "option" => is_alike(&shape.children[0], first, second),
+        "tuple" => children.enumerate().all(|(at, child)| is_alike_at(child, Step::Position(at))),
+        "struct" => children
+            .filter(|field| {
+                field.is_required || field.default.is_some_and(|it| it.checksum.is_some())
+            })
+            .all(|field| is_alike_at(field, Step::Name(field.name.clone()))),
+        _ => sorted_tokens(first) == sorted_tokens(second),
+    }
+}
+
+fn sorted_tokens(mut value: &[u8]) -> Vec<Vec<u8>> {
+    let mut tokens: Vec<_> = std::iter::from_fn(|| Token::read(&mut value)).map(encode).collect();
+    tokens.sort_unstable();
+    tokens
 }
 
 /// Marks a default as skipped, with the defaults of the fields that it consists of.

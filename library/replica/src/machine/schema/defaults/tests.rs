@@ -3,6 +3,7 @@
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
@@ -140,4 +141,82 @@ fn a_field_of_a_patch_may_be_skipped_when_it_is_absent() {
     schema::<(Patch, Skips<Update>)>().check_skipped_defaults().unwrap();
     assert_changed::<Patch, Skips<u8>>("Self.field");
     assert_changed::<Skips<Update>, Skips<Option<u8>>>("Self.field");
+}
+
+#[test]
+fn only_skipped_defaults_are_part_of_the_hash() {
+    assert_eq!(schema::<Writes<Tries<3>>>().hash(), schema::<Writes<Tries<5000>>>().hash());
+    assert_ne!(schema::<Skips<Tries<3>>>().hash(), schema::<Skips<Tries<5>>>().hash());
+}
+
+#[test]
+fn a_default_is_identified_though_a_part_of_it_varies() {
+    /// Returns another number on each call, like a clock.
+    fn now() -> u32 {
+        static CLOCK: AtomicU32 = AtomicU32::new(1000);
+        CLOCK.fetch_add(1, Ordering::Relaxed)
+    }
+    /// Returns the same elements in another order on each call, like a hash set.
+    fn shuffled() -> Vec<u8> {
+        let mut ports: Vec<u8> = (0..100).collect();
+        ports.rotate_left(now() as usize % 100);
+        ports
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(default)]
+    struct Varying {
+        field: u32,
+        created: u32,
+        ports: Vec<u8>,
+    }
+    impl Default for Varying {
+        fn default() -> Varying {
+            Varying { field: 0, created: now(), ports: shuffled() }
+        }
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Opaque {
+        #[serde(default = "shuffled")]
+        ports: Vec<u8>,
+        #[serde(flatten)]
+        rest: (),
+    }
+    impl Default for Opaque {
+        fn default() -> Opaque {
+            Opaque { ports: shuffled(), rest: () }
+        }
+    }
+    upgrade::<Skips<Writes<u32>>, Writes<Varying>>().unwrap();
+    upgrade::<Skips<(u8, Writes<u32>)>, Writes<(u8, Varying)>>().unwrap();
+    assert_changed::<Skips<Requires<u32>>, Writes<Requires<Tries<5>>>>("Self.field");
+    assert!(schema::<Writes<Opaque>>().state.children[0].default.is_some());
+}
+
+#[test]
+fn a_skipped_struct_may_gain_fields_and_defaults() {
+    #[derive(Serialize, Deserialize, Default, PartialEq)]
+    #[serde(default)]
+    struct Extended<T: Default> {
+        field: T,
+        added: Tries<7>,
+    }
+    #[derive(Serialize, Deserialize, PartialEq)]
+    struct Enabled<T>(Option<T>);
+    impl<T: Default> Default for Enabled<T> {
+        fn default() -> Self {
+            Enabled(Some(T::default()))
+        }
+    }
+    type Old = Requires<u32>;
+    type Same = Extended<u32>;
+    type Changed = Extended<Tries<5>>;
+    upgrade::<Skips<Old>, Skips<Same>>().unwrap();
+    upgrade::<Skips<Old>, Writes<Same>>().unwrap();
+    upgrade::<Writes<Old>, Skips<Same>>().unwrap();
+    upgrade::<Skips<Requires<Old>>, Skips<Extended<Same>>>().unwrap();
+    upgrade::<Skips<Enabled<(u8, Old)>>, Skips<Enabled<(u8, Same)>>>().unwrap();
+    upgrade::<Skips<Option<Old>>, Skips<Option<Changed>>>().unwrap();
+    assert_changed::<Skips<Old>, Skips<Changed>>("Self.field");
+    assert_changed::<Skips<Old>, Writes<Extended<Tries<5000>>>>("Self.field");
+    assert_changed::<Skips<Enabled<(u8, Old)>>, Skips<Enabled<(u8, Changed)>>>("Self.field");
 }
