@@ -8,6 +8,7 @@
 
 mod decoder;
 mod encoder;
+mod implied;
 mod outline;
 pub(super) mod token;
 
@@ -19,8 +20,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::decoder::Input;
+use self::encoder::Output;
 pub(super) use self::encoder::SKIPPED;
-use self::encoder::{Output, Site};
 pub(super) use self::token::skip;
 
 /// The maximum nesting depth of a command. It is low because commands may come from the network.
@@ -56,33 +57,19 @@ pub(super) fn write_checked<T: Serialize + DeserializeOwned>(value: &T) -> io::R
 
 /// Encodes a value so that it can be decoded as a `T` that passes `check`. The second argument of
 /// `check` has the names of the fields that `T` has ignored.
-pub(super) fn write_for<T: DeserializeOwned>(
+pub(super) fn write_for<T: Serialize + DeserializeOwned>(
     value: &impl Serialize,
     check: impl Fn(&T, &BTreeSet<&str>) -> io::Result<()>,
 ) -> io::Result<Vec<u8>> {
-    let encode = |implied_somes| Output { implied_somes, ..Output::new(MAX_DEPTH) }.encode(value);
-    let verify = |bytes: Vec<u8>| {
-        let (decoded, ignored) = read_with_ignored(&bytes, MAX_DEPTH)?;
-        check(&decoded, &ignored)?;
-        Ok(bytes)
-    };
-    let Output { bytes, wrapped_nils, .. } = encode(BTreeSet::new())?;
-    let error: io::Error = match verify(bytes) {
-        Err(error) if !wrapped_nils.is_empty() => error,
-        result => return result,
-    };
-    // A type that is made for JSON often has a `deserialize_with` that adds the outer `Some` to any
-    // field that is present. Serde does not reveal that, so each site is tried by itself.
-    let mut implied: BTreeSet<Site> = BTreeSet::new();
-    for site in &wrapped_nils {
-        let mut others = wrapped_nils.clone();
-        others.remove(site);
-        if read::<T>(&encode(others)?.bytes, MAX_DEPTH).is_err() {
-            implied.insert(*site);
-        }
+    let Output { mut bytes, has_wrapped_nil, .. } = Output::new(MAX_DEPTH).encode(value)?;
+    if has_wrapped_nil {
+        let rewrite =
+            |bytes: &[u8]| write(&T::deserialize(&mut Input::new(bytes, MAX_DEPTH)).ok()?).ok();
+        bytes = implied::remove(&bytes, &rewrite).unwrap_or(bytes);
     }
-    // A content that accepts nil, such as a JSON value, is misread without a decoding error.
-    verify(encode(implied)?.bytes).or_else(|_| verify(encode(wrapped_nils)?.bytes)).or(Err(error))
+    let (decoded, ignored) = read_with_ignored(&bytes, MAX_DEPTH)?;
+    check(&decoded, &ignored)?;
+    Ok(bytes)
 }
 
 /// Decodes a value that fills all of `bytes`, and ignores unknown fields. An error names the path

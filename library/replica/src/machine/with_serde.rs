@@ -202,13 +202,14 @@ fn split_prefix(bytes: &[u8]) -> (Option<u8>, &[u8]) {
 /// Writes a value in the format of [`Codec`], after checking that it can be decoded as a `Loaded`.
 ///
 /// `value` may be a borrowed form of that type. The check keeps the encoded value and one `Loaded`
-/// in memory.
+/// in memory. If the value has an option such as `Some(None)`, the `Loaded` is also encoded again,
+/// to find out how it reads that option.
 ///
 /// # Errors
 ///
 /// Fails if `out` or the value's `Serialize` fails, or if the value cannot be decoded. In the last
 /// case the error names the path.
-pub fn save_with_serde<Loaded: DeserializeOwned>(
+pub fn save_with_serde<Loaded: Serialize + DeserializeOwned>(
     value: &impl Serialize,
     out: &mut dyn Write,
 ) -> io::Result<()> {

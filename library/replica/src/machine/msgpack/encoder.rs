@@ -1,8 +1,6 @@
 //! The serializer. A struct is a map with the names of its fields. A variant is its name, or a map
 //! from its name to its content. A newtype is its content.
 
-use std::any::type_name;
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::{io, mem};
 
@@ -17,25 +15,20 @@ type Result<T = ()> = std::result::Result<T, Error>;
 /// The placeholder for the value of a skipped field. It is never stored.
 pub(crate) const SKIPPED: &str = "\0skipped";
 
-/// The place of an `Option` in the definitions of the types. A program has few sites, however large
-/// its values are.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Site {
+/// The field that is being written, for error messages.
+#[derive(Clone, Copy, Default)]
+struct Site {
     /// The name of the closest enclosing struct or struct variant.
     owner: Name,
     field: Name,
-    /// The Rust type inside the option.
-    content: Name,
 }
 
 /// The serializer, with its settings and its results.
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) bytes: Vec<u8>,
-    /// The sites at which a nil inside a `Some` has occurred.
-    pub(super) wrapped_nils: BTreeSet<Site>,
-    /// The sites whose outer `Some` is not written, because the type's `Deserialize` adds it.
-    pub(super) implied_somes: BTreeSet<Site>,
+    /// Whether a nil inside a `Some` has occurred.
+    pub(super) has_wrapped_nil: bool,
     /// Whether skipped fields are written, as [`SKIPPED`].
     pub(super) marks_skipped: bool,
     pub(super) max_depth: usize,
@@ -70,7 +63,7 @@ impl Output {
         let message = format!("the value is nested more than {limit} levels deep");
         match self.position.site {
             Site { owner: "", .. } => Error::custom(message),
-            Site { owner, field, .. } => Error::custom(format!("at `{owner}.{field}`: {message}")),
+            Site { owner, field } => Error::custom(format!("at `{owner}.{field}`: {message}")),
         }
     }
 
@@ -153,11 +146,8 @@ impl<'a> Serializer for &'a mut Output {
     }
 
     fn serialize_unit(self) -> Result {
-        let mut somes = self.position.somes;
-        if somes > 0 {
-            self.wrapped_nils.insert(self.position.site);
-            somes -= u8::from(self.implied_somes.contains(&self.position.site));
-        }
+        let somes = self.position.somes;
+        self.has_wrapped_nil |= somes > 0;
         self.put(Token::Nil { somes })
     }
 
@@ -168,7 +158,6 @@ impl<'a> Serializer for &'a mut Output {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
         let somes = self.position.somes.checked_add(1);
         self.position.somes = somes.ok_or_else(|| self.too_deep(u8::MAX.into()))?;
-        self.position.site.content = type_name::<T>();
         value.serialize(self)
     }
 
@@ -260,7 +249,7 @@ impl Compound<'_> {
 
     fn field<T: Serialize + ?Sized>(&mut self, field: Name, value: &T) -> Result {
         self.item(field)?;
-        let site = Site { owner: self.name, field, content: "" };
+        let site = Site { owner: self.name, field };
         let outer = mem::replace(&mut self.out.position.site, site);
         let result = self.item(value);
         self.out.position.site = outer;

@@ -3,7 +3,7 @@
 
 #![expect(clippy::option_option, reason = "nested options are under test")]
 
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ffi::CString;
 use std::fmt::Debug;
 use std::io;
@@ -200,11 +200,75 @@ proptest! {
     }
 }
 
+/// Adds a `Some` to any field that is present, as types that are made for JSON do.
+fn present<'de, D: Deserializer<'de>, T: Data>(input: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(input).map(Some)
+}
+
+types! {
+    struct JsonPatch {
+        #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+        field: Option<Option<serde_json::Value>>,
+    }
+}
+
+#[test]
+fn a_patch_of_a_json_value_survives_in_a_borrowed_form() {
+    let patch = JsonPatch { field: Some(None) };
+    let mut bytes = Vec::new();
+    save_with_serde::<Vec<JsonPatch>>(&[&patch], &mut bytes).unwrap();
+    assert_eq!(load_with_serde::<Vec<JsonPatch>>(&mut &bytes[..]).unwrap(), [patch]);
+}
+
+#[test]
+fn a_patch_of_a_json_value_survives_beside_a_plain_option() {
+    for field in [None, Some(None), Some(Some(serde_json::Value::Null))] {
+        assert_survives(&(JsonPatch { field }, Field { field: Some(None::<u8>) }));
+    }
+}
+
+#[test]
+fn options_with_the_same_names_and_types_are_told_apart() {
+    type Nested = Option<Option<u8>>;
+    types! {
+        struct Both { #[serde(deserialize_with = "present")] json: Nested, plain: Nested }
+        struct Tuple(#[serde(deserialize_with = "present")] Nested, Nested);
+        enum Json { Set { #[serde(deserialize_with = "present")] field: Nested } }
+        enum Plain { Set { field: Nested } }
+        #[serde(tag = "tag")]
+        enum Tagged {
+            Json { #[serde(deserialize_with = "present")] field: Nested },
+            Plain { field: Nested },
+        }
+    }
+    let field = Some(None);
+    assert_survives(&Flattened { inner: Both { json: field, plain: field } });
+    assert_survives(&Tuple(field, field));
+    assert_survives(&(Json::Set { field }, Plain::Set { field }));
+    assert_survives(&vec![Tagged::Json { field }, Tagged::Plain { field }]);
+}
+
+#[test]
+fn patches_survive_in_a_collection_that_reorders_them() {
+    types! {
+        #[derive(Eq, PartialOrd, Ord)]
+        struct Patch {
+            #[serde(deserialize_with = "present")]
+            json: Option<Option<()>>,
+            plain: Option<Option<u8>>,
+        }
+    }
+    let patches = [
+        Patch { json: Some(Some(())), plain: Some(None) },
+        Patch { json: Some(None), plain: None },
+    ];
+    let mut bytes = Vec::new();
+    save_with_serde::<BTreeSet<Patch>>(&patches, &mut bytes).unwrap();
+    assert_eq!(load_with_serde::<BTreeSet<Patch>>(&mut &bytes[..]).unwrap(), patches.into());
+}
+
 #[test]
 fn a_patch_that_is_made_for_json_survives_beside_a_plain_one() {
-    fn present<'de, D: Deserializer<'de>, T: Data>(input: D) -> Result<Option<T>, D::Error> {
-        T::deserialize(input).map(Some)
-    }
     types! {
         struct Patch {
             #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
