@@ -4,7 +4,7 @@
 //! as the first variant that fits. Both values may then have the same encoding, but they call the
 //! serializer with other types. The *outline* of a value counts how often each type occurs at each
 //! path. It leaves out the order of elements, which varies in a hash table, and the contents of
-//! strings and numbers, which a type may normalize.
+//! strings and numbers and the types of integers, which a type may normalize.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -98,11 +98,11 @@ fn extend(hash: u64, name: Name) -> u64 {
 
 /// Generates the `Serializer` methods for values without children.
 macro_rules! scalars {
-    ($($method:ident($type:ty))*) => {$(
+    ($($name:literal: $($method:ident($type:ty))+;)*) => {$($(
         fn $method(self, _: $type) -> Result {
-            self.serialize_unit_struct(stringify!($type))
+            self.serialize_unit_struct($name)
         }
-    )*};
+    )+)*};
 }
 
 impl Serializer for Node<'_, '_> {
@@ -117,10 +117,16 @@ impl Serializer for Node<'_, '_> {
     type SerializeStructVariant = Self;
 
     scalars! {
-        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
-        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64)
-        serialize_i128(i128) serialize_u128(u128) serialize_f32(f32) serialize_f64(f64)
-        serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
+        "integer":
+            serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
+            serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64)
+            serialize_i128(i128) serialize_u128(u128);
+        "f32": serialize_f32(f32);
+        "f64": serialize_f64(f64);
+        "bool": serialize_bool(bool);
+        "char": serialize_char(char);
+        "str": serialize_str(&str);
+        "bytes": serialize_bytes(&[u8]);
     }
 
     fn serialize_unit(self) -> Result {

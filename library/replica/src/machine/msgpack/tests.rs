@@ -304,6 +304,13 @@ fn a_value_that_serde_would_read_as_another_is_refused() {
 }
 
 #[test]
+fn another_width_of_an_integer_is_no_change() {
+    assert_eq!(through_snapshot(&Either::<i64, u64>::Second(5)).unwrap(), Either::First(5));
+    assert_survives(&Either::<i64, u64>::Second(u64::MAX));
+    assert_refused(&Either::<f64, u64>::Second(u64::MAX), "would change");
+}
+
+#[test]
 fn a_negative_flattened_key_survives_unless_serde_buffers_it() {
     let field = Flattened { inner: BTreeMap::from([(-1, 0)]) };
     assert_survives(&field);
