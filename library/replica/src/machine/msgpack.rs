@@ -27,8 +27,11 @@ pub(super) use self::token::skip;
 /// The maximum nesting depth of a command. It is low because commands may come from the network.
 pub(super) const COMMAND_DEPTH: usize = 128;
 /// The maximum nesting depth of a snapshot or an output. Serde is recursive, so without a limit a
-/// deep value would overflow the stack, which aborts the process.
-pub(super) const MAX_DEPTH: usize = 1024;
+/// deep value would overflow the stack, which aborts the process. This limit leaves 8 KiB for each
+/// level on a thread's default stack of 2 MiB.
+pub(super) const MAX_DEPTH: usize = 256;
+/// The maximum nesting depth at which a decoding error names its path.
+const TRACKED_DEPTH: usize = 64;
 
 /// Encodes a value, without checking that it can be decoded.
 pub(super) fn write(value: &impl Serialize) -> io::Result<Vec<u8>> {
@@ -87,7 +90,7 @@ fn read_with_ignored<T: DeserializeOwned>(
     let value = T::deserialize(&mut input).map_err(|error| {
         // Tracking the path allocates for every field, so it is done only in a second pass, after a
         // failure. It also needs much more stack, so very deep values get no path.
-        match serde_path_to_error::deserialize::<_, T>(&mut Input::new(bytes, COMMAND_DEPTH)) {
+        match serde_path_to_error::deserialize::<_, T>(&mut Input::new(bytes, TRACKED_DEPTH)) {
             Err(tracked) if tracked.path().iter().len() > 0 && *tracked.inner() == error => {
                 invalid::<T>(&format_args!("at `{}`: {error}", tracked.path()))
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::de::value::{BorrowedStrDeserializer, Error, MapAccessDeserializer, SeqDeserializer};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 
-use super::token::Token;
+use super::token::{MAX_SOMES, Token};
 
 type Name = &'static str;
 type Result<T> = std::result::Result<T, Error>;
@@ -52,8 +52,10 @@ impl<'de> Input<'de> {
     }
 
     fn visit_some<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
-        // A `Some` consumes no input, so a recursive type could otherwise request them forever.
-        self.somes = self.somes.checked_add(1).ok_or_else(|| too_deep(u8::MAX.into()))?;
+        if self.somes == MAX_SOMES {
+            return Err(too_deep(MAX_SOMES.into()));
+        }
+        self.somes += 1;
         visitor.visit_some(self)
     }
 

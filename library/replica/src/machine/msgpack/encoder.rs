@@ -7,7 +7,7 @@ use std::{io, mem};
 use serde::de::value::Error;
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
-use super::token::Token;
+use super::token::{MAX_SOMES, Token};
 
 type Name = &'static str;
 type Result<T = ()> = std::result::Result<T, Error>;
@@ -156,8 +156,10 @@ impl<'a> Serializer for &'a mut Output {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
-        let somes = self.position.somes.checked_add(1);
-        self.position.somes = somes.ok_or_else(|| self.too_deep(u8::MAX.into()))?;
+        if self.position.somes == MAX_SOMES {
+            return Err(self.too_deep(MAX_SOMES.into()));
+        }
+        self.position.somes += 1;
         value.serialize(self)
     }
 

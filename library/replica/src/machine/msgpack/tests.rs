@@ -340,7 +340,7 @@ fn assert_depth_is_limited<T: Data>(leaf: &T, wrap: fn(T) -> T) {
     let error = T::decode(&encoded(&nest(COMMAND_DEPTH + 1)).unwrap()).unwrap_err();
     assert!(error.to_string().contains("more than 128 levels"), "{error}");
     assert_eq!(through_snapshot(&nest(MAX_DEPTH)).unwrap(), nest(MAX_DEPTH));
-    assert_refused(&nest(MAX_DEPTH + 1), "more than 1024 levels");
+    assert_refused(&nest(MAX_DEPTH + 1), &format!("more than {MAX_DEPTH} levels"));
 }
 
 #[test]
@@ -353,8 +353,45 @@ fn every_kind_of_nesting_is_limited() {
     assert_depth_is_limited(&Chain::End, |chain| Chain::Link(chain.into()));
     assert_depth_is_limited(&List(None), |field| List(Some(Field { field }.into())));
     let count = |depth| (0..depth).fold(Count(None), |count, _| Count(Some(count.into())));
-    assert_survives(&count(255));
-    assert_refused(&count(256), "more than 255 levels");
+    assert_survives(&count(4));
+    assert_refused(&count(5), "more than 4 levels");
     let bytes = encoded(&count(3)).unwrap();
     assert_eq!(Count::restrict(&bytes, &Count::shape(), None).unwrap(), bytes);
+}
+
+#[test]
+fn three_bytes_cannot_fill_the_buffer_of_serde_with_options() {
+    let read = |somes| super::read::<Untagged<serde_json::Value>>(&[0xd4, 0, somes], COMMAND_DEPTH);
+    read(4).unwrap();
+    assert!(read(5).unwrap_err().to_string().contains("more than 4 levels"));
+}
+
+/// Saves and loads the deepest value of a type to which `wrap` adds one level, on a default stack.
+fn assert_fits_the_stack<T: Data>(wrap: fn(Option<Box<T>>) -> T) {
+    let run = move || {
+        let value = (1..MAX_DEPTH).fold(wrap(None), |value, _| wrap(Some(value.into())));
+        assert_eq!(through_snapshot(&value).unwrap(), value);
+        // An error causes a second pass, which tracks the path.
+        let bytes = encoded(&value).unwrap();
+        T::decode_output(&bytes.slice(..bytes.len() - 1)).unwrap_err();
+    };
+    std::thread::Builder::new().stack_size(2 << 20).spawn(run).unwrap().join().unwrap();
+}
+
+#[test]
+fn the_deepest_values_fit_the_stack() {
+    types! {
+        #[derive(Default)]
+        struct Wide {
+            a: String, b: String, c: String, d: String, e: String, f: String, g: String, h: String,
+            i: String, j: String, k: String, l: String, m: String, n: String, o: String,
+            next: Option<Box<Wide>>,
+        }
+        struct Tagged(Internal<Option<Box<Tagged>>>);
+        struct Flat(Untagged<Flattened<Field<Option<Box<Flat>>>>>);
+    }
+    assert_fits_the_stack(|next| serde_json::Value::from_iter([("next", next.map(|it| *it))]));
+    assert_fits_the_stack(|field| Tagged(Internal::Only { field }));
+    assert_fits_the_stack(|field| Flat(Untagged::Only(Flattened { inner: Field { field } })));
+    assert_fits_the_stack(|next| Wide { next, ..Wide::default() });
 }

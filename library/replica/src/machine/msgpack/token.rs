@@ -15,6 +15,10 @@ const WRAPPED_NIL: i8 = 0;
 const LARGE_UNSIGNED: i8 = 1;
 const LARGE_NEGATIVE: i8 = 2;
 
+/// The maximum number of `Some`s directly inside each other. They take no space in the input, but
+/// serde's buffer allocates for each of them, and a recursive type could request them forever.
+pub(super) const MAX_SOMES: u8 = 4;
+
 /// A scalar, or the header of an array or a map.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Token<'a> {
