@@ -33,6 +33,8 @@ pub(super) struct Applier {
     slow_at: Option<Time>,
     /// Whether the apply worker is running a job.
     is_running: bool,
+    /// The time at which the apply worker got its last job.
+    job_began_at: Time,
     /// The last argument of
     /// `StateMachine::forget_changes`. The call is
     /// repeated on the copy of the state that returns from the apply worker.
@@ -55,6 +57,7 @@ impl Applier {
             entries: VecDeque::new(),
             slow_at: None,
             is_running: false,
+            job_began_at: Time(0),
             forgotten_through: 0,
             pause: Pause::default(),
             catch_up: CatchUp::new(restored, is_new),
@@ -192,6 +195,10 @@ impl Applier {
         self.is_running
     }
 
+    pub(super) fn job_began_at(&self) -> Time {
+        self.job_began_at
+    }
+
     /// Hands all queued entries to the apply worker, unless another worker has the state. The
     /// worker stops early once the state machine's `unsaved_bytes` reach `max_unsaved_bytes`.
     pub(super) fn begin_job<M: StateMachine>(
@@ -204,6 +211,7 @@ impl Applier {
         let Some(state) = slot.lend() else { return };
         let entries = std::mem::take(&mut self.entries);
         (self.slow_at, self.is_running) = (None, true);
+        self.job_began_at = shared.now;
         let level = shared.options.feature_level;
         let compare_entries = shared.options.compare_entries;
         shared.push(Job::Apply(ApplyJob {

@@ -23,6 +23,10 @@ use crate::proposal::command::Body;
 use crate::request::Reply;
 use crate::state::State;
 
+/// The minimum interval between the database transactions of a follower that has no requests, in
+/// microseconds. A transaction writes whole pages, so a few large ones cost less than many small.
+const TRANSACTION_INTERVAL_US: u64 = 10_000;
+
 impl<M: StateMachine> Replica<M> {
     /// Returns the next job. After one or more inputs, call it until it returns `None`.
     #[must_use]
@@ -221,7 +225,14 @@ impl<M: StateMachine> Replica<M> {
         let must_wait = self.slot.state().is_none()
             || self.storage.blocks_apply(&self.shared, &self.slot)
             || self.storage.blocks_transactions();
-        if must_wait { Time::NEVER } else { at }
+        let is_leader = self.shared.node.leader_id() == Some(self.shared.node.id());
+        if must_wait {
+            Time::NEVER
+        } else if M::HAS_DATABASE && !is_leader && self.pending() == (0, 0) {
+            at.max(self.applier.job_began_at().after(TRANSACTION_INTERVAL_US))
+        } else {
+            at
+        }
     }
 
     /// Passes the outcome of an applied entry to each component that it concerns.

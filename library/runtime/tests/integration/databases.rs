@@ -85,6 +85,27 @@ async fn concurrent_commands_share_a_transaction() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_follower_without_requests_delays_its_transactions() {
+    let cluster = Cluster::new(1, 3);
+    let databases = <[Sum; 3]>::default();
+    let mut members = Vec::new();
+    for (number, database) in (0..).zip(&databases) {
+        members.push(cluster.start(number, database.clone()).await.unwrap());
+    }
+    let leader = leader(&members).await;
+    let [busy, idle] = [1, 2].map(|offset| (leader + offset) % 3);
+    propose(&members[busy], 0).await;
+    for member in std::iter::repeat_n(members[busy].clone(), 200) {
+        tokio::spawn(async move { member.propose(1).await });
+        sleep(Duration::from_millis(1)).await;
+    }
+    sleep(Duration::from_millis(50)).await;
+    assert_eq!(databases[idle].sum(), 200);
+    let commits = [leader, busy, idle].map(|number| databases[number].count("commit"));
+    assert!(commits[0] > 30 && commits[1] > 30 && commits[2] < 30, "{commits:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn existing_data_must_be_imported_and_then_reaches_new_members_and_backups() {
     let cluster = Cluster::new(1, 1);
     let refused = refusal(existing_data(), async |it| cluster.start(0, it).await).await;
