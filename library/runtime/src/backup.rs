@@ -58,7 +58,7 @@ pub enum BackupError {
     Failed(#[from] Failure),
     /// The member's snapshot is unreadable, or is incomplete because some of its data is corrupt.
     /// Or the state machine's database could not be copied. The member logs the cause.
-    #[error("the member has no intact snapshot (see its log): try again, or on another member")]
+    #[error("the member cannot write or read a snapshot (see its log): try another member")]
     Unreadable,
     /// Writing to the output failed.
     #[error(transparent)]

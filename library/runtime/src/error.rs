@@ -163,7 +163,7 @@ pub enum StartError {
     #[error("cannot restore the backup: {0}")]
     Backup(io::Error),
     /// The target directory of a restore already contains a member's data.
-    #[error("{data_dir} is not empty: a snapshot is restored into a new directory")]
+    #[error("{data_dir} is not empty: a restore or an import needs a new directory")]
     NotEmpty {
         /// The directory that is not empty: the data directory, or the log directory.
         data_dir: PathBuf,

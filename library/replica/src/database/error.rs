@@ -11,8 +11,7 @@ use tenure_raft::Index;
 pub enum DatabaseError {
     /// A method of the state machine has failed, or has broken its contract.
     #[error(
-        "the state machine's database failed in `{method}`: {why}. Remove the cause, and start \
-         this member again"
+        "the state machine's database failed in `{method}`: {why}. Remove the cause, and try again"
     )]
     Failed {
         /// The name of the method.
@@ -29,15 +28,14 @@ pub enum DatabaseError {
     /// A new or restored member, or an import, was given a database that has receipts.
     #[error(
         "the database belongs to a cluster, but the data directory is new. Use the data directory \
-         that belongs to the database, or an empty database. To import its data into a new \
-         cluster, delete its receipts first"
+         that belongs to the database, or an empty database."
     )]
     InUse,
     /// The database is empty, but the log no longer has all entries.
     #[error(
         "the database is empty, but this member had stored the entries up to {checkpoint} in it. \
-         Check its path. If it is lost, remove the member from the cluster, empty its data \
-         directory and add it again"
+         Check its path, and that `sync` works. If it is lost, remove the member from the cluster, \
+         empty its data directory and add it again"
     )]
     Missing {
         /// The database's last entry at the member's newest checkpoint.

@@ -59,7 +59,11 @@ impl Database {
         self.read_receipts(machine)?;
         let is_new = M::HAS_DATABASE && self.last_number == 0;
         if is_new && !machine.is_empty().map_err(failed("is_empty"))? {
-            return Err(DatabaseError::NotImported);
+            let checkpoint = self.checkpointed.index;
+            return Err(match checkpoint {
+                Index(0) => DatabaseError::NotImported,
+                _ => DatabaseError::Mismatch { found: Index(0), checkpoint },
+            });
         }
         Ok(())
     }

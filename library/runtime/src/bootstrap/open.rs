@@ -14,7 +14,7 @@ use tenure_replica::{
 use crate::bootstrap::directories::Directories;
 use crate::bootstrap::rivals::Endpoint;
 use crate::bootstrap::{force_new_cluster, join, log_owner};
-use crate::error::StartError;
+use crate::error::{OptionsError, StartError};
 use crate::options::Options;
 
 /// A member that is ready to run.
@@ -269,7 +269,7 @@ pub(crate) async fn open<M: StateMachine>(
         record.was_forced = false;
         record.save(&member_disk)?;
     }
-    check(options, &record, &state_machine_name::<M>(options), is_forcing, has_checkpoint)?;
+    check::<M>(options, &record, &state_machine_name::<M>(options), is_forcing, has_checkpoint)?;
 
     // Reserve the space before the record is saved, so that later starts do not need more space
     // than is available.
@@ -327,7 +327,7 @@ pub(crate) async fn open<M: StateMachine>(
 
 /// Checks that a member may be started, given `record`, the metadata in its data directory.
 /// Bootstrap options that differ from the stored ones are ignored with a warning.
-fn check(
+fn check<M: StateMachine>(
     options: &Options,
     record: &MemberRecord,
     state_machine: &str,
@@ -354,6 +354,16 @@ fn check(
     }
     if options.members_have_moved {
         return Ok(());
+    }
+    // The others would form a second cluster with empty databases, and acknowledge writes.
+    let is_first_start = has_checkpoint && record.identity.incarnation == 0;
+    if M::HAS_DATABASE
+        && is_first_start
+        && options.founders()?.cluster_id() != record.identity.cluster_id
+    {
+        let rule = "the first start needs the same members as the import or the restore: add other \
+                    members afterwards";
+        return Err(OptionsError::Invalid(rule).into());
     }
     let peer_urls =
         options.initial_advertise_peer_urls.as_deref().map(|urls| texts(urls).join(","));

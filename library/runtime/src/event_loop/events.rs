@@ -64,7 +64,7 @@ pub(crate) fn log(member: NodeId, event: &Event) {
                 member,
                 index = last.index.0,
                 leader = hex(*leader),
-                "received a corrupt snapshot"
+                "discarded a snapshot that was corrupt or could not be stored"
             );
         }
         Event::TransferStarted { target } => {

@@ -114,6 +114,9 @@ async fn existing_data_must_be_imported_and_then_reaches_new_members_and_backups
     let with_founders = import(&Cluster::new(1, 3).options(0), database.clone()).await;
     assert!(matches!(with_founders, Err(StartError::Options(_))));
     import(&cluster.options(0), database.clone()).await.unwrap();
+    let both = format!("m0={},m1={}", cluster.url(0), cluster.url(1));
+    let with_founders = Member::start(cluster.options(0).initial_cluster(both), database.clone());
+    assert!(matches!(with_founders.await, Err(StartError::Options(_))));
     let first = start(&cluster, 0, &database).await;
     let mut backup = Vec::new();
     in_time(first.backup(&mut backup)).await.unwrap();
@@ -141,7 +144,7 @@ async fn a_foreign_old_or_empty_database_is_refused() {
     let database = Sum::default();
     let member = start(&cluster, 0, &database).await;
     propose(&member, 1).await;
-    let mut wrong = vec![database.tables()];
+    let mut wrong = vec![database.tables(), existing_data()];
     let count = 1 + propose_until_compacted(&member, 1).await;
     propose(&member, 1).await;
     member.shutdown().await.unwrap();
@@ -326,7 +329,6 @@ async fn a_snapshot_without_new_commands_is_not_loaded() {
 }
 
 #[tokio::test]
-#[expect(clippy::await_holding_lock, reason = "the lock holds up another thread")]
 async fn writes_go_on_during_a_copy_which_is_removed_afterwards() {
     let cluster = cluster::Cluster::with_snapshots(1);
     let options = (cluster.options(0).heartbeat_interval(Duration::from_millis(20)))
