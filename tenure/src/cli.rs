@@ -18,13 +18,14 @@ use tenure_ctl::{ClientCommand, exit};
 use crate::dev::DevArguments;
 use crate::serve::arguments::Rewritten;
 use crate::serve::{self, BAD_COMMAND_LINE, ServeArguments};
-use crate::stdout;
+use crate::{help, stdout};
 
 /// A replicated, strictly serializable key-value store that speaks the etcd v3 API.
 #[derive(Debug, Parser)]
 #[command(
     name = "tenure",
     version = tenure_server::VERSION,
+    max_term_width = help::MAX_COLUMNS,
     args_override_self = true,
     arg_required_else_help = true
 )]
@@ -150,7 +151,11 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
         warnings = rewritten.warnings;
     }
     let arguments = tenure_ctl::arguments::rewrite(&definition, words);
-    let mut matches = definition.clone().try_get_matches_from(arguments)?;
+    // Grouping renders the list of commands, so it is left out unless the help may be printed.
+    let mut matches = definition
+        .clone()
+        .try_get_matches_from(&arguments)
+        .or_else(|_| help::with_groups(definition.clone()).try_get_matches_from(&arguments))?;
     for line in tenure_ctl::options::debug_lines(&matches) {
         eprintln!("{line}");
     }
@@ -263,6 +268,31 @@ mod tests {
     #[test]
     fn the_definition_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_help_lists_each_command_in_one_group() {
+        for words in ["tenure", "tenure --help", "tenure -h", "tenure help"] {
+            let help = parse_words(words).expect_err("it prints the help").to_string();
+            assert!(help.contains("Run a cluster:\n  serve "), "{words}: {help}");
+            for command in definition().get_subcommands().filter(|it| !it.is_hide_set()) {
+                let name = command.get_name();
+                assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name}: {help}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_help_of_every_command_is_wrapped() {
+        let mut root = definition();
+        root.build();
+        let mut commands = vec![help::with_groups(root)];
+        while let Some(mut command) = commands.pop() {
+            for line in command.render_long_help().to_string().lines() {
+                assert!(line.chars().count() <= help::MAX_COLUMNS, "{command}: {line}");
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@
 mod backup;
 mod cli;
 mod dev;
+mod help;
 #[cfg(feature = "lab")]
 mod lab;
 mod manual;

@@ -68,7 +68,7 @@ pub mod exit {
     pub const BAD_ARGUMENTS: u8 = 128;
 }
 
-/// The client commands, in the order in which `--help` lists them.
+/// The client commands.
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
     /// Put a key
@@ -93,8 +93,6 @@ pub enum ClientCommand {
     Elect(WithOptions<commands::locks::ElectArguments>),
     /// Show the status of each endpoint: leader, term, index, size
     Status(WithOptions<commands::cluster::StatusArguments>),
-    /// List the members of the cluster
-    Members(WithOptions<commands::cluster::MembersArguments>),
     /// Hash each endpoint's keys and their history, to compare them
     Hash(WithOptions<commands::cluster::HashArguments>),
     /// Rank the clients, users and prefixes of the whole cluster by their recent load
@@ -113,7 +111,7 @@ pub enum ClientCommand {
     /// Check the health or the status of each endpoint
     #[command(subcommand)]
     Endpoint(EndpointCommand),
-    /// Change the members of the cluster
+    /// List or change the members of the cluster
     #[command(subcommand)]
     Member(MemberCommand),
     /// Transfer leadership to another member
@@ -263,7 +261,7 @@ pub enum EndpointCommand {
 /// The subcommands of `member`.
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
-    /// The same as `tenure members`
+    /// List the members of the cluster
     List(WithOptions<commands::cluster::MembersArguments>),
     /// Add a member, and print the settings to start it with
     Add(WithOptions<commands::members::AddArguments>),
@@ -370,7 +368,6 @@ async fn run(
         ClientCommand::Endpoint(EndpointCommand::Health(health)) => {
             commands::cluster::health(&health.options, &health.arguments).await
         }
-        ClientCommand::Members(members) => run_member(MemberCommand::List(members)).await,
         ClientCommand::Member(command) => run_member(command).await,
         ClientCommand::Top(top) => admin::top::top(&top.options, &top.arguments).await,
         ClientCommand::Du(du) => admin::du::du(&du.options, &du.arguments, usage).await,

@@ -34,6 +34,9 @@ use super::{Source, explain, print, target};
         .args(["keep_revisions", "keep_leases", "wal_dir", "initial_cluster"])
         .conflicts_with_all(["prefix", "output"])
 )]
+// clap does not wrap the usage.
+#[command(override_usage = "tenure backup restore [OPTIONS] --to <TARGET> --backup-url <URL>
+           <--data-dir <DIR>|--output <FILE>|--prefix <PREFIX>>")]
 pub(crate) struct RestoreArguments {
     /// A time like 2026-12-28T14:05:00Z, a revision, `latest`, or TIMELINE@INDEX as printed by an
     /// earlier restore

@@ -45,111 +45,120 @@ const DEFAULT_CATCHUP_ENTRIES: u64 = 5_000;
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct ServeArguments {
     /// Name of this member, under which --initial-cluster lists it
-    #[arg(long, value_name = "NAME", default_value = "default")]
+    #[arg(long, value_name = "NAME", default_value = "default", help_heading = "Member")]
     pub(crate) name: String,
     /// Path to the data directory [default: NAME.etcd]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = "Member")]
     data_dir: Option<String>,
     /// A separate directory for the WAL, such as on a dedicated disk [default: member/wal in the
     /// data directory]
     #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true)]
+    #[arg(help_heading = "Member")]
     wal_dir: String,
     /// URLs to listen on for client traffic, separated by commas [default: http://localhost:2379]
-    #[arg(long, value_name = "URLS")]
+    #[arg(long, value_name = "URLS", help_heading = "Member")]
     listen_client_urls: Option<Urls>,
     /// The client URLs that this member advertises; required if --listen-client-urls is set
     /// [default: http://localhost:2379]
-    #[arg(long, value_name = "URLS")]
+    #[arg(long, value_name = "URLS", help_heading = "Member")]
     advertise_client_urls: Option<Urls>,
     /// URLs for HTTP and JSON only, separated by commas; --listen-client-urls then serves only gRPC
-    #[arg(long, value_name = "URLS")]
+    #[arg(long, value_name = "URLS", help_heading = "Member")]
     listen_client_http_urls: Option<Urls>,
     /// URLs for metrics and health probes only (/metrics, /health, /livez, /readyz), separated by
     /// commas
-    #[arg(long, value_name = "URLS")]
+    #[arg(long, value_name = "URLS", help_heading = "Member")]
     listen_metrics_urls: Option<Urls>,
     /// URLs to listen on for peer traffic
-    #[arg(long, value_name = "URLS", default_value = DEFAULT_PEER_URL)]
+    #[arg(long, value_name = "URLS", default_value = DEFAULT_PEER_URL, help_heading = "Member")]
     listen_peer_urls: Urls,
     /// Set SO_REUSEPORT on all listeners
-    #[arg(long)]
+    #[arg(long, help_heading = "Member")]
     #[expect(clippy::doc_markdown, reason = "it is help text")]
     socket_reuse_port: bool,
     /// etcd's feature gates. With SetMemberLocalAddr=true, connect to peers from the IP address in
     /// --initial-advertise-peer-urls
-    #[arg(long, value_name = "GATES")]
+    #[arg(long, value_name = "GATES", help_heading = "Member")]
     feature_gates: Option<String>,
     /// The peer URLs that this member advertises, read at its first start [default:
     /// http://localhost:2380]
-    #[arg(long, value_name = "URLS")]
+    #[arg(long, value_name = "URLS", help_heading = "Membership")]
     initial_advertise_peer_urls: Option<Urls>,
     /// All members of a new cluster, the same on each of them: name=url,name=url [default: this
     /// member alone]
-    #[arg(long, value_name = "MEMBERS")]
+    #[arg(long, value_name = "MEMBERS", help_heading = "Membership")]
     initial_cluster: Option<String>,
     /// Distinguishes clusters with the same members [default: etcd-cluster]
-    #[arg(long, value_name = "TOKEN")]
+    #[arg(long, value_name = "TOKEN", help_heading = "Membership")]
     initial_cluster_token: Option<String>,
     /// Whether to bootstrap a new cluster, or join an existing one that has added this member (see
     /// `member add`)
-    #[arg(long, value_name = "STATE", default_value = "new")]
+    #[arg(long, value_name = "STATE", default_value = "new", help_heading = "Membership")]
     initial_cluster_state: ClusterState,
     /// Disaster recovery after a permanent loss of quorum: start a one-member cluster from this
     /// member's data
-    #[arg(long)]
+    #[arg(long, help_heading = "Membership")]
     force_new_cluster: bool,
     /// With --force-new-cluster: let clients renew their leases, as etcd does. Only safe if this
     /// member has all writes
-    #[arg(long)]
+    #[arg(long, help_heading = "Membership")]
     keep_leases: bool,
     /// Maximum number of learners awaiting manual promotion
-    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    #[arg(long, value_name = "COUNT", default_value_t = 1, help_heading = "Membership")]
     max_learners: usize,
     /// Maximum number of read replicas
-    #[arg(long, value_name = "COUNT", default_value_t = 8)]
+    #[arg(long, value_name = "COUNT", default_value_t = 8, help_heading = "Membership")]
     max_read_replicas: usize,
     /// How often a leader sends heartbeats, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 100)]
+    #[arg(long, value_name = "MS", default_value_t = 100, help_heading = "Replication")]
     heartbeat_interval: u64,
     /// How long a follower waits for the leader before it starts an election, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 1000)]
+    #[arg(long, value_name = "MS", default_value_t = 1000, help_heading = "Replication")]
     election_timeout: u64,
     /// Campaign after a third of the election timeout (at least three heartbeats) if the leader's
     /// heartbeats were regular
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    #[arg(help_heading = "Replication")]
     suspect_silent_leader: bool,
     /// Relay through a third member when two members cannot reach each other
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    #[arg(help_heading = "Replication")]
     peer_relay: bool,
     /// After a start, wait only one or two heartbeat intervals for a leader
-    #[arg(long, go_bool = true)]
+    #[arg(long, go_bool = true, help_heading = "Replication")]
     initial_election_tick_advance: bool,
     /// Move leadership away from a member with a slow network, disk or CPU, and to a member with a
     /// higher election priority
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    #[arg(help_heading = "Replication")]
     leader_placement: bool,
     /// After three election timeouts without a leader, end watches and refuse the requests that
     /// need a leader, so that clients move to other members. If false, they wait, as with etcd
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    #[arg(help_heading = "Replication")]
     drain_without_leader: bool,
     /// Let followers serve writes and reads in one round trip instead of two: `off`, `always`, or
     /// `auto` for where a round trip takes longer than an fsync. The leader's setting applies
     #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = parse_early_commit)]
+    #[arg(help_heading = "Replication")]
     early_commit: EarlyCommit,
     /// Take a checkpoint after about this many entries
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_SNAPSHOT_COUNT)]
+    #[arg(help_heading = "Replication")]
     snapshot_count: u64,
     /// Log entries to keep before a checkpoint, so that slow followers can catch up
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_CATCHUP_ENTRIES)]
+    #[arg(help_heading = "Replication")]
     snapshot_catchup_entries: u64,
     /// Largest request to accept, in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 1_572_864)]
+    #[arg(long, value_name = "BYTES", default_value_t = 1_572_864, help_heading = "Limits")]
     max_request_bytes: usize,
     /// Maximum operations in one transaction
-    #[arg(long, value_name = "COUNT", default_value_t = 128)]
+    #[arg(long, value_name = "COUNT", default_value_t = 128, help_heading = "Limits")]
     max_txn_ops: usize,
     /// Space quota in bytes; above it, puts are refused with NOSPACE. 0 for 2 GiB, -1 for no limit
     #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true)]
+    #[arg(help_heading = "Limits")]
     quota_backend_bytes: i64,
     /// Memory for this member, in bytes; puts are refused with NOSPACE before it runs out. 0 for
     /// the current limit of its cgroup or the machine's memory, -1 for no limit
@@ -160,16 +169,19 @@ pub(crate) struct ServeArguments {
         allow_negative_numbers = true,
         value_parser = memory_budget
     )]
+    #[arg(help_heading = "Limits")]
     memory_budget_bytes: i64,
     /// Unit of --auto-compaction-retention: time or revisions
-    #[arg(long, value_name = "MODE", default_value = "periodic")]
+    #[arg(long, value_name = "MODE", default_value = "periodic", help_heading = "Maintenance")]
     auto_compaction_mode: CompactionMode,
     /// How much history to keep: a duration (a plain number is hours), or how many revisions; 0 for
     /// all
     #[arg(long, value_name = "RETENTION", default_value = "0", value_parser = retention)]
+    #[arg(help_heading = "Maintenance")]
     auto_compaction_retention: Retention,
     /// Interval between corruption checks of memory and files; 0 checks only files, every 6 hours
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = go_duration)]
+    #[arg(help_heading = "Maintenance")]
     corrupt_check_time: Duration,
     /// The cost of hashing a password with bcrypt; each step doubles the time
     #[arg(
@@ -178,63 +190,75 @@ pub(crate) struct ServeArguments {
         default_value_t = 10,
         value_parser = clap::value_parser!(u32).range(4..=31)
     )]
+    #[arg(help_heading = "Authentication")]
     bcrypt_cost: u32,
     /// The token type: `simple`, or jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION.
     /// If it is empty, no password is accepted
-    #[arg(long, value_name = "KIND", default_value = "simple")]
+    #[arg(long, value_name = "KIND", default_value = "simple", help_heading = "Authentication")]
     auth_token: AuthToken,
     /// Idle timeout of a simple token, in seconds; 0 for the default
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TOKEN_TTL_S)]
+    #[arg(help_heading = "Authentication")]
     auth_token_ttl: u64,
     /// Serve clients only with authentication. If it is disabled, give the user root the password
     /// in this file, and enable it
-    #[arg(long, value_name = "FILE", value_parser = root_password)]
+    #[arg(long, value_name = "FILE", value_parser = root_password, help_heading = "Authentication")]
     root_password_file: Option<RootPassword>,
     /// Origins that CORS allows, separated by commas: http://host:port, or * for all
     #[arg(long, value_name = "ORIGINS", default_value = "*", value_parser = origins)]
+    #[arg(help_heading = "Client connections")]
     cors: Urls,
     /// Host headers accepted on HTTP requests without TLS, separated by commas; * for all
-    #[arg(long, value_name = "HOSTS", default_value = "*")]
+    #[arg(long, value_name = "HOSTS", default_value = "*", help_heading = "Client connections")]
     host_whitelist: String,
     /// Serve the JSON gateway (grpc-gateway) at etcd's paths
-    #[arg(long, go_bool = true)]
+    #[arg(long, go_bool = true, help_heading = "Client connections")]
     enable_grpc_gateway: bool,
     /// Maximum requests in flight on one client connection
     #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_CONCURRENT_STREAMS)]
+    #[arg(help_heading = "Client connections")]
     max_concurrent_streams: u32,
     /// How long a client's connection may be idle before the server sends a ping; 0 disables pings
     #[arg(long, value_name = "DURATION", default_value = "2h", value_parser = go_duration)]
+    #[arg(help_heading = "Client connections")]
     grpc_keepalive_interval: Duration,
     /// How long the response to a ping may take before the connection is closed; 0 disables pings
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = go_duration)]
+    #[arg(help_heading = "Client connections")]
     grpc_keepalive_timeout: Duration,
     /// How often watches that asked for it get progress notifications; at least 100ms
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = notify_interval)]
+    #[arg(help_heading = "Client connections")]
     watch_progress_notify_interval: Duration,
     /// Where the log is written, separated by commas: stderr, stdout, or files
     #[arg(long, value_name = "OUTPUTS", default_value = DEFAULT_OUTPUTS)]
+    #[arg(help_heading = "Logs and metrics")]
     log_outputs: String,
     /// Rotate log files by size
-    #[arg(long)]
+    #[arg(long, help_heading = "Logs and metrics")]
     enable_log_rotation: bool,
     /// The size in MB at which a log file is rotated, and how long (in days) and how many old files
     /// are kept; 0 for all
     #[arg(long, value_name = "JSON", default_value = DEFAULT_ROTATION)]
+    #[arg(help_heading = "Logs and metrics")]
     log_rotation_config_json: String,
     /// `extensive` adds a histogram of the durations of each call to the metrics
-    #[arg(long, value_name = "DETAIL", default_value = "basic")]
+    #[arg(long, value_name = "DETAIL", default_value = "basic", help_heading = "Logs and metrics")]
     metrics: String,
     /// Log requests that take longer than this
     #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = go_duration)]
+    #[arg(help_heading = "Logs and metrics")]
     warning_unary_request_duration: Duration,
     /// The format of the log [default: console; json if this program is called `etcd`]
-    #[arg(long, value_name = "FORMAT")]
+    #[arg(long, value_name = "FORMAT", help_heading = "Logs and metrics")]
     pub(crate) log_format: Option<LogFormat>,
     /// The lowest level of log lines to write
     #[arg(long, value_name = "LEVEL", default_value = "info", ignore_case = true)]
+    #[arg(help_heading = "Logs and metrics")]
     pub(crate) log_level: LogLevel,
     /// Number of worker threads; 1 is best on two cores [default: half the cores]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    #[arg(help_heading = "Limits")]
     pub(crate) worker_threads: Option<u16>,
     /// Stop when standard input is closed: `dev` holds the other end, so that no member outlives it
     #[arg(long, hide = true)]

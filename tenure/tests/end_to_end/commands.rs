@@ -114,7 +114,7 @@ async fn every_member_serves_every_request() {
         hashes.lines().map(|line| line.split_once(", ").expect("two columns").1).collect();
     assert_eq!(hashes.len(), 3);
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
-    let members = tenure_at(&endpoints[0], &["members"], "");
+    let members = tenure_at(&endpoints[0], &["member", "list"], "");
     for member in &cluster.members {
         assert!(
             members.contains(&format!("started, {}, {}", member.name, member.peer_url())),

@@ -99,7 +99,7 @@ async fn changed_initial_flags_are_ignored_with_a_warning() {
             );
         }
         let mut list = tenure();
-        list.args(["members", "--endpoints", &cluster.endpoints()]);
+        list.args(["member", "list", "--endpoints", &cluster.endpoints()]);
         let list = list.output().expect("it starts").stdout;
         let list = String::from_utf8_lossy(&list).into_owned();
         assert!(list.contains(&format!("n1, {url}, ")), "its address is what it was: {list}");

@@ -1,5 +1,5 @@
-//! The commands `status`, `hash` and `endpoint health`, which query each endpoint, and `members`,
-//! which queries the cluster.
+//! The commands `status`, `hash` and `endpoint health`, which query each endpoint, and `member
+//! list`, which queries the cluster.
 
 use std::time::Instant;
 
@@ -46,7 +46,7 @@ pub struct HashArguments {
     rev: i64,
 }
 
-/// Arguments of `members`.
+/// Arguments of `member list`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct MembersArguments {
     /// Consistency: linearizable (l), or serializable (s), which may be stale
@@ -171,7 +171,7 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
     last_error.map_or(Ok(()), |error| Err(Failure::new(exit::ERROR, error)))
 }
 
-/// Runs `tenure members`.
+/// Runs `tenure member list`.
 pub(crate) async fn members(
     options: &Options,
     arguments: &MembersArguments,
