@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # The Python client aetcd 1.0.0.
 #
-# `transaction(compare, success=None, failure=None)` documents both branches as optional. A transaction with only one of
-# them, such as a plain test-and-set, raises TypeError before anything is sent. An empty list in place of the other works.
+# `transaction(compare, success=None, failure=None)` documents both branches as optional. A
+# transaction with only one of them, such as a plain test-and-set, raises TypeError before anything
+# is sent. An empty list in place of the other works.
 #
-# Seen: TypeError: 'NoneType' object is not iterable. With `failure=[]` the request gets as far as the connection, of which
-# there is none here.
+# Seen: TypeError: 'NoneType' object is not iterable. With `failure=[]` the request gets as far as
+# the connection, of which there is none here.
 #
 # Needs python3 with venv. Everything is installed in a temporary directory.
 set -euo pipefail

@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # etcd 3.7.3.
 #
-# A new cluster accepts a compaction at revision 0. From then on, HashKV of the latest revision no longer follows the keys: that
-# request has the revision 0 too, and gets the hash that etcd has kept from the compaction. The revision in the response's header does
-# advance. A request that names the current revision gets the right hash.
+# A new cluster accepts a compaction at revision 0. From then on, HashKV of the latest revision no
+# longer follows the keys: that request has the revision 0 too, and gets the hash that etcd has kept
+# from the compaction. The revision in the response's header does advance. A request that names the
+# current revision gets the right hash.
 #
-# Seen: the same hash for the empty store and after each of two puts, and another one for the revision 3.
+# Seen: the same hash for the empty store and after each of two puts, and another one for the
+# revision 3.
 #
 # Needs go and curl. Everything is installed in a temporary directory.
 set -euo pipefail

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # etcd 3.7.3.
 #
-# `etcd --help` lists two flags that the same binary does not know: --discovery and --discovery-proxy. A command line that follows the
-# help does not start, and a list of flags that is taken from the help is wrong.
+# `etcd --help` lists two flags that the same binary does not know: --discovery and
+# --discovery-proxy. A command line that follows the help does not start, and a list of flags that
+# is taken from the help is wrong.
 #
 # Seen: of all flags in the help, these two get "flag provided but not defined".
 #

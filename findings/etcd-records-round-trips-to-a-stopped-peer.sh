@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # etcd 3.7.3.
 #
-# A member goes on adding values to etcd_network_peer_round_trip_time_seconds for a peer that has stopped. Each value is the last
-# estimate from before the stop, and they come every 5 s instead of every 30 s. So the histogram shows a dead link as fast, and gives
-# it six times the weight of a working one.
+# A member goes on adding values to etcd_network_peer_round_trip_time_seconds for a peer that has
+# stopped. Each value is the last estimate from before the stop, and they come every 5 s instead of
+# every 30 s. So the histogram shows a dead link as fast, and gives it six times the weight of a
+# working one.
 #
-# Seen: from 35 s to 55 s after the peer's exit, 8 new values with a mean of a few milliseconds at most.
+# Seen: from 35 s to 55 s after the peer's exit, 8 new values with a mean of a few milliseconds at
+# most.
 #
 # Needs go and curl. Everything is installed in a temporary directory.
 set -euo pipefail

@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # The Python client etcd3gw 2.8.0.
 #
-# `watch_prefix_once(prefix, timeout)` never sees an event, and always ends in WatchTimedOut: it encodes the end of the range in
-# base64 twice, so the server watches a range that is not the prefix. `watch_once(key, timeout, range_end=...)` encodes it once.
+# `watch_prefix_once(prefix, timeout)` never sees an event, and always ends in WatchTimedOut: it
+# encodes the end of the range in base64 twice, so the server watches a range that is not the
+# prefix. `watch_once(key, timeout, range_end=...)` encodes it once.
 #
-# Seen, for the prefix `watch/`, whose range ends at `watch0` (d2F0Y2gw in base64): the request has `"range_end": "ZDJGMFkyZ3c="`.
+# Seen, for the prefix `watch/`, whose range ends at `watch0` (d2F0Y2gw in base64): the request has
+# `"range_end": "ZDJGMFkyZ3c="`.
 #
-# Needs python3 with venv. Everything is installed in a temporary directory; a few lines of Python take the place of a server and
-# print what arrives.
+# Needs python3 with venv. Everything is installed in a temporary directory; a few lines of Python
+# take the place of a server and print what arrives.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

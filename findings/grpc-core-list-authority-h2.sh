@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # gRPC's C core (grpcio 1.86.1) and h2 0.4.21, the HTTP/2 of hyper and tonic in Rust.
 #
-# A channel to several addresses, `ipv4:127.0.0.1:PORT,127.0.0.1:PORT`, sends the whole list as the `:authority` of every
-# request. h2 resets such a request with PROTOCOL_ERROR before the server's code sees it; with one address the same request
-# arrives. So a client in Python or C++ that is given all members of a cluster cannot talk to a server in Rust, though each
-# member answers when it is alone in the target.
+# A channel to several addresses, `ipv4:127.0.0.1:PORT,127.0.0.1:PORT`, sends the whole list as the
+# `:authority` of every request. h2 resets such a request with PROTOCOL_ERROR before the server's
+# code sees it; with one address the same request arrives. So a client in Python or C++ that is
+# given all members of a cluster cannot talk to a server in Rust, though each member answers when it
+# is alone in the target.
 #
-# Seen: one address: the server sees the authority 127.0.0.1:PORT. Two addresses: the server sees nothing, and the client gets
-# an error of the stream.
+# Seen: one address: the server sees the authority 127.0.0.1:PORT. Two addresses: the server sees
+# nothing, and the client gets an error of the stream.
 #
 # Needs cargo and python3 with venv. Everything is installed in a temporary directory.
 set -euo pipefail

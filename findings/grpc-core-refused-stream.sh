@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # gRPC's C core (grpcio 1.86.1), against a server made with python-hyper's h2 4.4.1.
 #
-# HTTP/2 has two ways to say that a request was not processed (RFC 9113 §8.7): a reset with REFUSED_STREAM, and a GOAWAY
-# whose last stream id is below the request's. The C core retries a call transparently only after the second. After
-# REFUSED_STREAM the call fails, even if a GOAWAY has come first, so a server cannot pass single calls on to another one.
+# HTTP/2 has two ways to say that a request was not processed (RFC 9113 §8.7): a reset with
+# REFUSED_STREAM, and a GOAWAY whose last stream id is below the request's. The C core retries a
+# call transparently only after the second. After REFUSED_STREAM the call fails, even if a GOAWAY
+# has come first, so a server cannot pass single calls on to another one.
 #
-# Seen: REFUSED_STREAM: 1 attempt, UNAVAILABLE. The same after a graceful GOAWAY. GOAWAY with last stream 0: 2 attempts, OK.
+# Seen: REFUSED_STREAM: 1 attempt, UNAVAILABLE. The same after a graceful GOAWAY. GOAWAY with last
+# stream 0: 2 attempts, OK.
 #
 # Needs python3 with venv. Everything is installed in a temporary directory.
 set -euo pipefail

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # The Node client etcd3 1.1.2, with etcd 3.7.3.
 #
-# `client.close()` does not end the renewals of a lease that was made by this client: as long as the process lives, the
-# lease is kept alive over a new connection, and so are the keys that are attached to it. A program that closes its client
-# to leave an election, or to give a service's address back, keeps both. `lease.revoke()` or `lease.release()` must come
-# first.
+# `client.close()` does not end the renewals of a lease that was made by this client: as long as the
+# process lives, the lease is kept alive over a new connection, and so are the keys that are
+# attached to it. A program that closes its client to leave an election, or to give a service's
+# address back, keeps both. `lease.revoke()` or `lease.release()` must come first.
 #
-# Seen: 8 s after close(), a key with a lease of 2 s is still there; after lease.release() it is gone.
+# Seen: 8 s after close(), a key with a lease of 2 s is still there; after lease.release() it is
+# gone.
 #
 # Needs go, node and npm. Everything is installed in a temporary directory.
 set -euo pipefail

@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # The Node client etcd3 1.1.2, with etcd 3.7.3 and --auth-token=jwt.
 #
-# etcd checks the token at each renewal of a lease. When a JWT has expired, etcd3 opens its keep-alive stream again and again
-# with that token, and never signs in: only an unsuccessful unary call does that. So an idle client, such as the leader of an
-# election, loses its lease one token lifetime after it has signed in. A client that also reads now and then keeps it.
+# etcd checks the token at each renewal of a lease. When a JWT has expired, etcd3 opens its
+# keep-alive stream again and again with that token, and never signs in: only an unsuccessful unary
+# call does that. So an idle client, such as the leader of an election, loses its lease one token
+# lifetime after it has signed in. A client that also reads now and then keeps it.
 #
-# Seen: with tokens of 3 s and leases of 5 s, after 12 s the key of the idle client is gone, and that of the reading one is there.
+# Seen: with tokens of 3 s and leases of 5 s, after 12 s the key of the idle client is gone, and
+# that of the reading one is there.
 #
 # Needs go, node and npm. Everything is installed in a temporary directory.
 set -euo pipefail

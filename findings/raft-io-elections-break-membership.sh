@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # The Raft library raft-io 1.0.0.
 #
-# A new leader with uncommitted entries appends a configuration that lacks the learners. A new leader
-# without any appends nothing, and accepts a membership change at once. Its change and an
+# A new leader with uncommitted entries appends a configuration that lacks the learners. A new
+# leader without any appends nothing, and accepts a membership change at once. Its change and an
 # uncommitted one of its predecessor can then both commit, at the same index.
 #
 # Seen: "learners: [4], then []", and "committed at index 1: Some([1, 2, 3]) and Some([2, 3, 4])".

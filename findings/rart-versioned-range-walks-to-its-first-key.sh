@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # The crate rart 0.11.0, an adaptive radix tree.
 #
-# `VersionedAdaptiveRadixTree::range(from..)` finds the right branch of the root, but its cost grows with the keys that come before
-# `from` within that branch. So a short range can cost as much as a walk over a large part of the tree, though the answer is right.
+# `VersionedAdaptiveRadixTree::range(from..)` finds the right branch of the root, but its cost grows
+# with the keys that come before `from` within that branch. So a short range can cost as much as a
+# walk over a large part of the tree, though the answer is right.
 #
-# Seen: with the numbers below 200,000 as keys, the first pair of the range from 131,071 (the last of a branch of 65,536) takes more than
-# a hundred times as long as that of the range from 131,072 (the first of the next branch).
+# Seen: with the numbers below 200,000 as keys, the first pair of the range from 131,071 (the last
+# of a branch of 65,536) takes more than a hundred times as long as that of the range from 131,072
+# (the first of the next branch).
 #
 # Needs cargo. Everything is built in a temporary directory.
 set -euo pipefail

@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # ZooKeeper 3.10.0.
 #
-# The digest of the tree, which servers compare and write to their files, covers each path in the default charset of the JVM. Two servers
-# with the same znodes have different digests if a path is not ASCII and one of them runs under LC_ALL=C, with a JVM before Java 18. The
-# files do not say which charset it was.
+# The digest of the tree, which servers compare and write to their files, covers each path in the
+# default charset of the JVM. Two servers with the same znodes have different digests if a path is
+# not ASCII and one of them runs under LC_ALL=C, with a JVM before Java 18. The files do not say
+# which charset it was.
 #
-# Seen: the digest of a tree with /a is the same in UTF-8 and in ASCII. That of a tree with /é differs, and in ASCII is that of /?.
+# Seen: the digest of a tree with /a is the same in UTF-8 and in ASCII. That of a tree with /é
+# differs, and in ASCII is that of /?.
 #
 # Needs java and mvn. Everything is installed in a temporary directory.
 set -euo pipefail
