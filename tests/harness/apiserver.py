@@ -27,6 +27,7 @@ class ApiServer:
         run("openssl", "genrsa", "-out", key, 2048)
         self.url = f"https://127.0.0.1:{port}"
         self.certificate = tokens.with_name("apiserver.crt")
+        self._session = sandbox.enter_context(requests.Session())
         self.process = sandbox.start(
             name,
             program,
@@ -47,7 +48,7 @@ class ApiServer:
     def request(self, method, path, headers=None, timeout=90, **options):
         """Returns the response to a request. Raises an `OSError` unless it succeeds."""
         self.process.check_running()
-        response = requests.request(
+        response = self._session.request(
             method,
             f"{self.url}/{path}",
             headers={"Authorization": f"Bearer {TOKEN}"} | (headers or {}),

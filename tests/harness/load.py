@@ -4,7 +4,7 @@ import re
 
 
 class Load:
-    """A load generator that runs in the background, against all members of a cluster."""
+    """A background load generator, against all members of a cluster without TLS."""
 
     def __init__(self, cluster, kind, *options, name="load"):
         command = cluster.ctl_command("bench", kind, f"--pids={cluster.pids}", *options)
