@@ -19,14 +19,14 @@ use crate::clients::{self, Clients};
 use crate::cluster::{Cluster, LIVENESS_BOUND, TOKEN_REUSE};
 use crate::coverage::Event;
 use crate::faults::{self, lasting};
-use crate::operator::{self, DeclaredOperator, Recovery};
+use crate::operator::{self, DeclaredOperator, RecoveryOperator};
 use crate::plan::{Bootstrap, Feature, Step};
 
 pub(crate) async fn run(cluster: Rc<Cluster>) {
     let plan = &cluster.plan;
     let backup = cluster.uses(Feature::Backup).then(|| Backup::configure(&cluster));
     let tasks = start_lasting_tasks(&cluster, backup.as_ref());
-    let recovery = Recovery::new(&cluster, backup.clone());
+    let recovery = RecoveryOperator::new(&cluster, backup.clone());
     let declared = DeclaredOperator::new(&cluster, &recovery);
 
     let mut epoch = Box::pin(bootstrap(&cluster, &recovery, &declared)).await;
@@ -120,7 +120,7 @@ fn start_lasting_tasks(cluster: &Rc<Cluster>, backup: Option<&Rc<Backup>>) -> Ve
 
 async fn bootstrap(
     cluster: &Rc<Cluster>,
-    recovery: &Rc<Recovery>,
+    recovery: &Rc<RecoveryOperator>,
     declared: &DeclaredOperator,
 ) -> Epoch {
     let plan = &cluster.plan;

@@ -41,7 +41,7 @@ pub use checkers::{Violation, rules};
 pub use coverage::{Coverage, Mark};
 pub use intervention::Intervention;
 pub use observation::{
-    Activity, Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered,
+    Activity, Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, RecoveredLog,
     Reply, Sending, Traffic,
 };
 pub use observers::Listener;

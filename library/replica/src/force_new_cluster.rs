@@ -18,7 +18,7 @@ use crate::checkpoint::worker::CheckpointWorker;
 use crate::first_term::first_term;
 use crate::identity::{History, HistoryId, InitialState, LogDigest};
 use crate::machine::StateMachine;
-use crate::recovery::{Recovery, take_checkpoint};
+use crate::recovery::{RecoveredStorage, take_checkpoint};
 use crate::state::State;
 use crate::{MemberInfo, RecoveryError, Start};
 
@@ -29,7 +29,7 @@ use crate::{MemberInfo, RecoveryError, Start};
 /// the number of elections in any outage.
 const TERM_JUMP: u64 = 1 << 16;
 
-impl<D: Disk> Recovery<D> {
+impl<D: Disk> RecoveredStorage<D> {
     /// The id of the last entry in the recovered log, or in the checkpoint if no entry follows it.
     pub fn last(&self) -> EntryId {
         self.restored.entries.last().map_or(self.restored.snapshot.last_included, |entry| entry.id)
@@ -131,7 +131,7 @@ impl<D: Disk> Recovery<D> {
     }
 }
 
-/// A one-member cluster that [`Recovery::force_new_cluster`] has prepared in memory.
+/// A one-member cluster that [`RecoveredStorage::force_new_cluster`] has prepared in memory.
 pub struct ForcedCluster<M, D: Disk> {
     /// The new history, which the caller saves in the member's record before it calls
     /// [`write`](Self::write).

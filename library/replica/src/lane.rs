@@ -13,7 +13,7 @@ use tenure_raft::{Message, Term, Time};
 
 use crate::message::PeerMessage;
 
-/// The limits on the size and the age of a [`Lane`], a queue of outgoing messages to one peer.
+/// The limits on the size and the age of a [`LaneQueue`], a queue of outgoing messages to one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LaneBounds {
     /// The number of queued bytes at which further messages are rejected. The last accepted message
@@ -35,7 +35,7 @@ impl LaneBounds {
 
 /// A bounded FIFO queue of outgoing messages to one peer.
 #[derive(Clone, Debug)]
-pub struct Lane {
+pub struct LaneQueue {
     bounds: LaneBounds,
     messages: VecDeque<(Time, PeerMessage)>,
     bytes: usize,
@@ -43,10 +43,10 @@ pub struct Lane {
     term: Term,
 }
 
-impl Lane {
+impl LaneQueue {
     /// Creates an empty queue.
-    pub fn new(bounds: LaneBounds) -> Lane {
-        Lane { bounds, messages: VecDeque::new(), bytes: 0, term: Term(0) }
+    pub fn new(bounds: LaneBounds) -> LaneQueue {
+        LaneQueue { bounds, messages: VecDeque::new(), bytes: 0, term: Term(0) }
     }
 
     /// Whether the queue is empty.
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn full_lane_returns_the_message() {
-        let mut lane = Lane::new(BOUNDS);
+        let mut lane = LaneQueue::new(BOUNDS);
         assert_eq!(lane.push(Time(0), append(1, 900)), None);
         assert_eq!(lane.push(Time(0), append(1, 900)), None, "one more than there is space for");
         assert_eq!(lane.push(Time(0), append(1, 1)), Some(append(1, 1)));
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn lane_rejects_messages_while_its_oldest_is_overdue() {
-        let mut lane = Lane::new(BOUNDS);
+        let mut lane = LaneQueue::new(BOUNDS);
         assert_eq!(lane.push(Time(0), heartbeat(1)), None);
         assert_eq!(lane.push(Time(100), heartbeat(1)), None);
         assert_eq!(lane.push(Time(101), heartbeat(1)), Some(heartbeat(1)));
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn queued_appends_of_an_earlier_term_are_dropped() {
-        let mut lane = Lane::new(BOUNDS);
+        let mut lane = LaneQueue::new(BOUNDS);
         assert_eq!(lane.push(Time(0), append(1, 10)), None);
         assert_eq!(lane.push(Time(0), append(2, 10)), None);
         assert_eq!(lane.push(Time(0), heartbeat(2)), None);

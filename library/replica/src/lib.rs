@@ -45,7 +45,7 @@ pub use force_new_cluster::ForcedCluster;
 pub use identity::next_log_hash;
 pub use identity::{Identity, IdentityError, MemberRecord};
 pub use job::Job;
-pub use lane::{Lane, LaneBounds};
+pub use lane::{LaneBounds, LaneQueue};
 pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{LogWorker, StartedJob};
@@ -68,7 +68,7 @@ pub use placement::types::{
     TransferNotice, TransferReason,
 };
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
-pub use recovery::{Recovery, RecoveryError, Start, Started, prepare_log, recover, start};
+pub use recovery::{RecoveredStorage, RecoveryError, Start, Started, prepare_log, recover, start};
 pub use replica::{Halt, Lag, Replica, ReplicaStatus, invariants};
 pub use request::{ChangeApplied, ChangeFailure, Failure, Reply, RequestId};
 pub use restore::{FirstCheckpoint, Replay, Restore};

@@ -231,7 +231,7 @@ pub fn start<M: StateMachine, D: Disk>(
 }
 
 /// The data that [`recover`] has read from a member's log and checkpoint directories.
-pub struct Recovery<D: Disk> {
+pub struct RecoveredStorage<D: Disk> {
     pub(crate) restored: Restored,
     log_size: LogSize,
     wal: Wal<D>,
@@ -239,11 +239,11 @@ pub struct Recovery<D: Disk> {
     torn_tail: Option<tenure_wal::TornTail>,
 }
 
-impl<D: Disk> Recovery<D> {
+impl<D: Disk> RecoveredStorage<D> {
     /// Creates the replica and its workers from the state that [`recover`] has loaded. This is the
     /// second half of [`start`].
     pub fn start<M: StateMachine>(self, start: Start, state: State<M>, now: Time) -> Started<M, D> {
-        let Recovery { restored, log_size, wal, checkpoints, torn_tail } = self;
+        let RecoveredStorage { restored, log_size, wal, checkpoints, torn_tail } = self;
         let level = start.feature_level::<M>();
         let Start { record, mut options, seed, .. } = start;
         options.feature_level = level;
@@ -286,7 +286,7 @@ pub fn recover<M: StateMachine, D: Disk>(
     state: &mut State<M>,
     log_disk: D,
     checkpoint_disk: D,
-) -> Result<Recovery<D>, RecoveryError> {
+) -> Result<RecoveredStorage<D>, RecoveryError> {
     let Start { record, options, log_options, .. } = start;
     let level = start.feature_level::<M>();
     let release = Release::new::<M>(level);
@@ -345,7 +345,7 @@ pub fn recover<M: StateMachine, D: Disk>(
     // be copied for a follower until then.
     let commit_index = Index(wal.commit_index()).max(state.database.stamp.index);
     let restored = Restored { hard_state, snapshot, log_start, unread, entries, commit_index };
-    Ok(Recovery { restored, log_size, wal, checkpoints, torn_tail: recovered.torn_tail })
+    Ok(RecoveredStorage { restored, log_size, wal, checkpoints, torn_tail: recovered.torn_tail })
 }
 
 /// Completes the installation of a snapshot in the machine's database, and checks that the database

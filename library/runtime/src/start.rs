@@ -60,7 +60,7 @@ impl<M: StateMachine> Member<M> {
         options
             .host
             .clone()
-            .off_thread(Box::pin(Recovered::open(options, machine)))
+            .off_thread(Box::pin(RecoveredMember::open(options, machine)))
             .await?
             .start(())
     }
@@ -68,7 +68,7 @@ impl<M: StateMachine> Member<M> {
 
 /// A member that has recovered its data directory and bound its ports, but is not running yet. This
 /// type splits [`Member::start`] into two steps.
-pub struct Recovered<M: StateMachine> {
+pub struct RecoveredMember<M: StateMachine> {
     options: Options,
     opened: Opened<M>,
     listeners: Vec<Listener>,
@@ -77,21 +77,21 @@ pub struct Recovered<M: StateMachine> {
     predecessor: Option<Box<dyn Predecessor<M>>>,
 }
 
-impl<M: StateMachine> Recovered<M> {
+impl<M: StateMachine> RecoveredMember<M> {
     /// Binds the peer ports and recovers the data directory, without starting the member.
     ///
     /// # Errors
     ///
     /// Fails if the options or TLS files are invalid, a peer port cannot be bound, the data
     /// directory cannot be used, or a new member cannot join its cluster.
-    pub async fn open(options: Options, machine: M) -> Result<Recovered<M>, StartError> {
+    pub async fn open(options: Options, machine: M) -> Result<RecoveredMember<M>, StartError> {
         options.check()?;
         // Bind before recovery, so that members that are all started with
         // `Options::force_new_cluster` detect each other.
         let endpoint = Endpoint::bind(&options).await?;
         let opened = open(&options, machine, &endpoint, None).await?;
         let Endpoint { listeners, tls } = endpoint;
-        Ok(Recovered { options, opened, listeners, tls, http: None, predecessor: None })
+        Ok(RecoveredMember { options, opened, listeners, tls, http: None, predecessor: None })
     }
 
     /// The replica, with the state of its last snapshot.
@@ -146,7 +146,7 @@ impl<M: StateMachine> Recovered<M> {
     }
 
     fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
-        let Recovered { options, opened, listeners, tls, http, predecessor } = self;
+        let RecoveredMember { options, opened, listeners, tls, http, predecessor } = self;
         let Opened { started, member_disk } = opened;
         let Started { mut replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();

@@ -13,4 +13,4 @@ pub use crate::event_loop::backups::CheckpointChunk;
 pub use crate::host::{ThreadWork, first_panic};
 pub use crate::observer::{Dropper, Observer};
 pub use crate::predecessor::{HttpHandler, Predecessor, PredecessorError};
-pub use crate::start::Recovered;
+pub use crate::start::RecoveredMember;

@@ -16,7 +16,7 @@ mod bottleneck;
 mod cut;
 
 use tenure_raft::{NodeId, Time};
-use tenure_replica::{Lane, LaneBounds, PeerMessage};
+use tenure_replica::{LaneBounds, LaneQueue, PeerMessage};
 
 use self::bottleneck::Bottleneck;
 pub(crate) use self::cut::Cut;
@@ -68,7 +68,7 @@ struct Link {
     /// The member ids of the sender and the receiver of the queued messages. They change when a
     /// machine is wiped and reused for a new member.
     ends: Option<(NodeId, NodeId)>,
-    lane: Lane,
+    lane: LaneQueue,
     /// Whether a message is being transmitted.
     is_busy: bool,
     /// The latest arrival time of any message sent on this link.
@@ -77,7 +77,7 @@ struct Link {
 
 impl Link {
     fn new(bounds: LaneBounds) -> Link {
-        Link { ends: None, lane: Lane::new(bounds), is_busy: false, last_arrival_us: 0 }
+        Link { ends: None, lane: LaneQueue::new(bounds), is_busy: false, last_arrival_us: 0 }
     }
 
     /// Removes and returns all queued messages.
@@ -183,7 +183,7 @@ impl Network {
         let link = self.at(way);
         if link.ends != Some((from, to)) {
             link.ends = Some((from, to));
-            link.lane = Lane::new(bounds);
+            link.lane = LaneQueue::new(bounds);
         }
         link.lane.push(Time(now_us), message)
     }

@@ -42,7 +42,7 @@ pub fn revision_target(revision: i64) -> Target {
 
 /// A state that was recovered from a backup. Its large values are in a temporary directory, which
 /// is removed when the state is dropped.
-pub struct Recovered {
+pub struct ReplayedState {
     replay: Replay<Kv, RealDisk>,
     /// The restore point that identifies this state in the backup, and a time at which the cluster
     /// had this state.
@@ -50,7 +50,7 @@ pub struct Recovered {
     _directory: TempDir,
 }
 
-impl Recovered {
+impl ReplayedState {
     /// Recovers a state by replaying the snapshot and the log entries that `plan` selects from
     /// `archive`, with temporary files in `work_dir`. This blocks the thread.
     ///
@@ -62,7 +62,7 @@ impl Recovered {
         mut plan: Plan,
         work_dir: &Path,
         observer: &mut (impl Observer<Kv> + Send),
-    ) -> Result<Recovered, ContinuousBackupError> {
+    ) -> Result<ReplayedState, ContinuousBackupError> {
         let directory = tempfile::Builder::new().prefix("tenure-replay-").tempdir_in(work_dir);
         let directory = directory.map_err(|source| StartError::File {
             op: "create a directory in",
@@ -76,7 +76,7 @@ impl Recovered {
         .imitating_next_release(imitates_next_release());
         plan.max_unsaved_bytes = MAX_UNSAVED_BYTES;
         let (replay, moment) = archive.replay(&plan, restore, observer).await?;
-        Ok(Recovered { replay, moment, _directory: directory })
+        Ok(ReplayedState { replay, moment, _directory: directory })
     }
 
     /// Returns a snapshot of the recovered keys, leases, users and znodes.

@@ -18,7 +18,7 @@ mod restore;
 mod salvage;
 mod serve;
 
-pub use backup::{BackupConfig, Recovered, revision_target};
+pub use backup::{BackupConfig, ReplayedState, revision_target};
 pub use config::{Config, ConfigError, imitates_next_release};
 pub use error::ServeError;
 pub use flag_names::FLAG_NAMES;

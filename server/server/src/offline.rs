@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenure_kv::Kv;
 use tenure_runtime::unstable::inherit::{self, Stopped};
-use tenure_runtime::unstable::{self, History, MemberRecord, Recovered};
+use tenure_runtime::unstable::{self, History, MemberRecord, RecoveredMember};
 use tenure_runtime::{NodeId, StartError};
 
 use crate::config::Config;
@@ -23,7 +23,7 @@ pub fn initialize(config: &Config) -> Operation<'_, NodeId> {
     let options = config.member_options();
     let machine = Kv::default();
     Box::pin(config.host.off_thread(async {
-        let recovered = Box::pin(Recovered::open(options, machine)).await?;
+        let recovered = Box::pin(RecoveredMember::open(options, machine)).await?;
         Ok(recovered.replica().identity().member_id)
     }))
 }

@@ -10,7 +10,7 @@ use tenure_kv::{Kv, ValueOptions};
 use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
 use tenure_net::tls::{Tls, TlsSettings};
 use tenure_net::{Listener, Url};
-use tenure_runtime::unstable::{Recovered, check_format, first_panic};
+use tenure_runtime::unstable::{RecoveredMember, check_format, first_panic};
 use tenure_service::admission::fd_budget::FdBudget;
 use tenure_service::{Jwt, OnPhase, Phase, Running};
 use tenure_zookeeper::{Address, ClientAuth};
@@ -133,7 +133,7 @@ async fn run_once(
     let values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
     let machine = Kv::default().with_values(values).with_keep_leases(config.keep_leases);
     // Reading a large directory must not block the caller's other tasks.
-    let recovery = Box::pin(Recovered::open(options.clone(), machine));
+    let recovery = Box::pin(RecoveredMember::open(options.clone(), machine));
     let mut recovered = config.host.off_thread(recovery).await?;
     // The guards against etcd must exist before the member votes or acknowledges anything.
     layout.as_ref().map_or(Ok(()), Layout::keep_etcd_out)?;

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tenure_kv::{Kv, KvReplica, Proposal};
-use tenure_runtime::unstable::{Recovered, first_panic};
+use tenure_runtime::unstable::{RecoveredMember, first_panic};
 use tenure_runtime::{Member, StartError};
 use tenure_store::{Command, Limits};
 use tokio::sync::{mpsc, watch};
@@ -130,7 +130,10 @@ impl Running {
     /// # Errors
     ///
     /// If a thread or the member cannot be started.
-    pub fn start(mut options: Options, recovered: Recovered<Kv>) -> Result<Running, StartError> {
+    pub fn start(
+        mut options: Options,
+        recovered: RecoveredMember<Kv>,
+    ) -> Result<Running, StartError> {
         let has_all_users = has_all_users(&recovered);
         let store = recovered.replica().store().clone();
         let host = recovered.host().clone();
@@ -313,7 +316,7 @@ fn detect_leader_loss(
 }
 
 /// Whether the member starts with all changes to users in its own log already applied.
-fn has_all_users(recovered: &Recovered<Kv>) -> bool {
+fn has_all_users(recovered: &RecoveredMember<Kv>) -> bool {
     let changes_users = |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
     !recovered.replica().applied_configuration().is_empty()
         && !recovered.unapplied_commands().any(changes_users)

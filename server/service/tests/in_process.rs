@@ -9,7 +9,7 @@ use tenure_kv::{Kv, lock};
 use tenure_replica::Failure;
 use tenure_runtime::Host;
 use tenure_runtime::simulation::SimulatedWorld;
-use tenure_runtime::unstable::Recovered;
+use tenure_runtime::unstable::RecoveredMember;
 use tenure_service::{
     AuthError, AutoCompaction, Error, HeldLock, Limit, Options, Running, Serial, Service,
 };
@@ -33,7 +33,7 @@ fn run_owner(options: Options, test: impl AsyncFnOnce(Running)) {
     runtime.unwrap().block_on(async {
         let host = Host::simulated(&SimulatedWorld::new(1).machine([10, 0, 0, 1]));
         let member = tenure_runtime::Options::new("a", "/data", "a=http://10.0.0.1:2380");
-        let recovered = Recovered::open(member.host(host), Kv::default()).await.unwrap();
+        let recovered = RecoveredMember::open(member.host(host), Kv::default()).await.unwrap();
         let running = Running::start(Options { bcrypt_cost: 4, ..options }, recovered).unwrap();
         running.service().read().await.unwrap();
         test(running).await;

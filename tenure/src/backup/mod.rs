@@ -20,7 +20,7 @@ use tenure_backup::{
     Branch, Candidate, Catalog, ContinuousBackup, ContinuousBackupError, ObjectError, Plan, Target,
     Timeline, Timestamp,
 };
-use tenure_server::{Recovered, revision_target};
+use tenure_server::{ReplayedState, revision_target};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::changes::ChangeLog;
@@ -164,7 +164,7 @@ async fn log(source: &Source, prefix: &[u8], from: Timestamp) -> Result<(), Stri
                 plan.first().time.max(from)
             ))?;
             let mut log = ChangeLog::new(prefix, from);
-            Recovered::replay(&archive, plan, &source.work_dir(), &mut log)
+            ReplayedState::replay(&archive, plan, &source.work_dir(), &mut log)
                 .await
                 .map_err(explain)?;
             has_changes |= log.has_changes();

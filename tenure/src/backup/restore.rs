@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args};
 use tenure_backup::Target;
 use tenure_ctl::MemberArguments;
-use tenure_server::{Keep, Recovered};
+use tenure_server::{Keep, ReplayedState};
 
 use super::live::LiveRestore;
 use super::progress::Progress;
@@ -83,7 +83,7 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
 
     let (archive, catalog) = source.open().await?;
     let plan = archive.plan(&catalog, source.timeline, to).await.map_err(explain)?;
-    let recovered = Recovered::replay(&archive, plan, &work_dir, &mut Progress::new())
+    let recovered = ReplayedState::replay(&archive, plan, &work_dir, &mut Progress::new())
         .await
         .map_err(explain)?;
     let moment = recovered.moment;
@@ -114,7 +114,7 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
 }
 
 /// Creates the snapshot file `output`, atomically and durably.
-fn save(recovered: &Recovered, output: &Path) -> std::io::Result<()> {
+fn save(recovered: &ReplayedState, output: &Path) -> std::io::Result<()> {
     let directory = nearest_directory(output);
     let mut file = tempfile::NamedTempFile::with_prefix_in("tenure-snapshot-", &directory)?;
     recovered.write_snapshot(file.as_file_mut())?;

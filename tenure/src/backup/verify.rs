@@ -3,7 +3,7 @@
 use tenure_backup::{
     Branch, ContinuousBackup, ContinuousBackupError, Gap, Moment, ObjectError, Plan, Range,
 };
-use tenure_server::{Recovered, StartError};
+use tenure_server::{ReplayedState, StartError};
 
 use super::progress::Progress;
 use super::{Source, explain, now, print};
@@ -46,35 +46,31 @@ async fn verify_branch(
     let mut failures = 0;
     for plan in branch.ranges.iter().flat_map(Plan::stages) {
         let first = plan.first();
-        let result = match Recovered::replay(
-            archive,
-            plan,
-            &source.work_dir(),
-            &mut Progress::new(),
-        )
-        .await
-        {
-            Ok(recovered) => read_values(&recovered),
-            Err(
-                error @ (ContinuousBackupError::Object {
-                    why:
-                        ObjectError::Bucket(_)
-                        | ObjectError::NewerFormat
-                        | ObjectError::DevelopmentFormat,
-                    ..
-                }
-                | ContinuousBackupError::Start(StartError::File { .. })),
-            ) => {
-                return Err(explain(error));
-            }
-            Err(ContinuousBackupError::Object { why: ObjectError::Missing, .. })
-                if has_expired(archive, first).await? =>
+        let result =
+            match ReplayedState::replay(archive, plan, &source.work_dir(), &mut Progress::new())
+                .await
             {
-                print(&format!("expired {first}\n"))?;
-                continue;
-            }
-            Err(error) => Err(explain(error)),
-        };
+                Ok(recovered) => read_values(&recovered),
+                Err(
+                    error @ (ContinuousBackupError::Object {
+                        why:
+                            ObjectError::Bucket(_)
+                            | ObjectError::NewerFormat
+                            | ObjectError::DevelopmentFormat,
+                        ..
+                    }
+                    | ContinuousBackupError::Start(StartError::File { .. })),
+                ) => {
+                    return Err(explain(error));
+                }
+                Err(ContinuousBackupError::Object { why: ObjectError::Missing, .. })
+                    if has_expired(archive, first).await? =>
+                {
+                    print(&format!("expired {first}\n"))?;
+                    continue;
+                }
+                Err(error) => Err(explain(error)),
+            };
         match result {
             Ok(last) => print(&format!("ok      {first} to {last}\n"))?,
             Err(why) => {
@@ -91,7 +87,7 @@ async fn verify_branch(
 ///
 /// The state hash covers only the checksums of the values, and a value is compared with its
 /// checksum only when it is read.
-fn read_values(recovered: &Recovered) -> Result<Moment, String> {
+fn read_values(recovered: &ReplayedState) -> Result<Moment, String> {
     let unreadable = recovered.state().records().find_map(|(_, event)| event.kv.value.read().err());
     unreadable.map_or(Ok(recovered.moment), |error| Err(format!("a value cannot be read: {error}")))
 }

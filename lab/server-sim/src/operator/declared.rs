@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::declaration::{self, await_copies, declare_members, declare_recovery, edit};
 use super::read_replica::make_read_replica;
-use super::{OBSERVATION_TIME, Recovery, despite_faults, let_members_meet, start};
+use super::{OBSERVATION_TIME, RecoveryOperator, despite_faults, let_members_meet, start};
 use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT};
 use crate::coverage::Event;
 use crate::faults;
@@ -30,13 +30,13 @@ const SHUTDOWN_BOUND: Duration = Duration::from_secs(25);
 
 pub(crate) struct DeclaredOperator {
     cluster: Rc<Cluster>,
-    recovery: Rc<Recovery>,
+    recovery: Rc<RecoveryOperator>,
     /// The member id of each name, when the cluster last matched its declaration.
     ids: RefCell<BTreeMap<String, u64>>,
 }
 
 impl DeclaredOperator {
-    pub(crate) fn new(cluster: &Rc<Cluster>, recovery: &Rc<Recovery>) -> DeclaredOperator {
+    pub(crate) fn new(cluster: &Rc<Cluster>, recovery: &Rc<RecoveryOperator>) -> DeclaredOperator {
         let ids = RefCell::default();
         DeclaredOperator { cluster: cluster.clone(), recovery: recovery.clone(), ids }
     }

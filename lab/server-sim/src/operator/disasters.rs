@@ -10,7 +10,7 @@ use tenure_server::{Config, Keep, restore_replayed};
 use tokio::time::sleep;
 
 use super::read_replica::make_read_replica;
-use super::recovery::{BOOTSTRAP_TIME, Recovery};
+use super::recovery::{BOOTSTRAP_TIME, RecoveryOperator};
 use super::{
     announce, await_rejection, despite_faults, let_members_meet, replace, start, stop, wipe,
 };
@@ -21,7 +21,7 @@ use crate::server::{DATA_DIR, Server};
 
 const ORIGINAL: &str = "original";
 
-impl Recovery {
+impl RecoveryOperator {
     /// Causes a disaster in a healthy cluster, and recovers from it.
     pub(crate) async fn recover_from(self: &Rc<Self>, disaster: Disaster) {
         let cluster = &*self.cluster;
@@ -165,7 +165,7 @@ impl Recovery {
     }
 
     async fn force_all(&self, servers: &[Rc<Server>]) {
-        let Recovery { cluster, .. } = self;
+        let RecoveryOperator { cluster, .. } = self;
         stop(servers).await;
         for server in servers {
             server.is_healthy.set(false);
@@ -267,7 +267,7 @@ impl Recovery {
     }
 
     async fn restore_differently(&self, servers: &[Rc<Server>]) {
-        let Recovery { cluster, .. } = self;
+        let RecoveryOperator { cluster, .. } = self;
         let older = self.back_up(&servers[0]).await;
         self.name_history("later").await;
         let backup = self.back_up(&servers[0]).await;

@@ -7,7 +7,7 @@ use std::slice::from_ref;
 use tenure_supervisor::RecoverySource;
 use tokio::time::{Instant, sleep};
 
-use super::recovery::{BOOTSTRAP_TIME, Recovery};
+use super::recovery::{BOOTSTRAP_TIME, RecoveryOperator};
 use super::{OBSERVATION_TIME, await_rejection, declaration, partition, remove, start, stop};
 use crate::clients::scrape;
 use crate::cluster::{LIVENESS_BOUND, RETRY_DELAY};
@@ -27,7 +27,7 @@ struct Parts<'a> {
     absent: &'a [Rc<Server>],
 }
 
-impl Recovery {
+impl RecoveryOperator {
     pub(super) async fn split(&self, servers: &[Rc<Server>]) {
         let [intact, copied, absent] = [0, 1, 2].map(|at| from_ref(&servers[at]));
         self.fork(Parts { intact, copied, absent }).await;

@@ -30,7 +30,7 @@ pub(crate) use self::declared::DeclaredOperator;
 pub(crate) use self::learner::with_learner;
 pub(crate) use self::mistakes::{bootstrap, make};
 pub(crate) use self::read_replica::run_read_replica;
-pub(crate) use self::recovery::Recovery;
+pub(crate) use self::recovery::RecoveryOperator;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, error_of};
 use crate::coverage::Event;
 use crate::faults;

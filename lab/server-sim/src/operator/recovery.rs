@@ -33,7 +33,7 @@ pub(super) const BOOTSTRAP_TIME: Duration = Duration::from_secs(9);
 
 /// The operator's actions during disasters, and the checks of the data that the servers serve
 /// meanwhile.
-pub(crate) struct Recovery {
+pub(crate) struct RecoveryOperator {
     pub(super) cluster: Rc<Cluster>,
     pub(super) backup: Option<Rc<Backup>>,
     pub(super) kept: KeptData,
@@ -48,10 +48,10 @@ pub(crate) struct Recovery {
     floors: RefCell<Vec<(i64, u64)>>,
 }
 
-impl Recovery {
-    pub(crate) fn new(cluster: &Rc<Cluster>, backup: Option<Rc<Backup>>) -> Rc<Recovery> {
+impl RecoveryOperator {
+    pub(crate) fn new(cluster: &Rc<Cluster>, backup: Option<Rc<Backup>>) -> Rc<RecoveryOperator> {
         let count = cluster.servers.len();
-        Rc::new(Recovery {
+        Rc::new(RecoveryOperator {
             cluster: cluster.clone(),
             backup,
             kept: KeptData::new(cluster),
@@ -156,7 +156,7 @@ impl Recovery {
     /// Labels the cluster's current data by writing `name` to the marker key `history`. From then
     /// on, all started servers must return that value. Only one cluster may be running.
     pub(super) async fn name_history(&self, name: &'static str) {
-        let Recovery { cluster, .. } = self;
+        let RecoveryOperator { cluster, .. } = self;
         let running: Vec<_> =
             cluster.servers.iter().filter(|server| server.is_started()).cloned().collect();
         self.expect(&running, None);
@@ -231,7 +231,7 @@ impl Recovery {
     /// advice: "Add the others to it with empty directories." Then restarts `servers[0]` with the
     /// flag still set, as if it were left in a systemd unit file.
     pub(super) async fn grow(&self, servers: &[Rc<Server>]) {
-        let Recovery { cluster, .. } = self;
+        let RecoveryOperator { cluster, .. } = self;
         if cluster.control_plane.is_used.get() {
             return self.grow_declared(servers).await;
         }

@@ -80,7 +80,7 @@ checkers! {
     quota: kv::quota::Quota,
     prefix_usage: kv::prefix_usage::PrefixUsage,
     unknown_peers: cluster::unknown_peers::UnknownPeers,
-    recovery: cluster::recovery::Recovery,
+    recovery: cluster::recovery::RecoveryChecker,
     calm: cluster::calm::Calm,
     convergence: cluster::convergence::Convergence,
 }

@@ -19,7 +19,7 @@ use crate::workload::{Action, ClientResponse, Content, LeaseAction, OperationId,
 pub(crate) use hash::{hash_message, hash_observation};
 pub use reply::Reply;
 pub(crate) use tenure_sim_cluster::observation::ShownMessage;
-pub use tenure_sim_cluster::observation::{DiskPart, Fault, MemberError, Recovered, Sending};
+pub use tenure_sim_cluster::observation::{DiskPart, Fault, MemberError, RecoveredLog, Sending};
 pub use zookeeper::Traffic;
 
 /// An observable event of a simulated run of the key-value store.

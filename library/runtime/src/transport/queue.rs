@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tenure_raft::Time;
-use tenure_replica::{Lane, LaneBounds, PeerMessage};
+use tenure_replica::{LaneBounds, LaneQueue, PeerMessage};
 use tokio::sync::Notify;
 
 /// The number of bytes after which a sender task stops taking messages from its queue for one
@@ -14,7 +14,7 @@ const MAX_TAKEN_BYTES: usize = 256 << 10;
 
 /// Creates a send queue with the given bounds, and returns its two ends.
 pub(crate) fn queue(bounds: LaneBounds) -> (QueueSender, QueueReceiver) {
-    let lane = Waiting { lane: Lane::new(bounds), is_closed: false };
+    let lane = Waiting { lane: LaneQueue::new(bounds), is_closed: false };
     let shared = Arc::new(Shared { waiting: Mutex::new(lane), changed: Notify::new() });
     (QueueSender { shared: shared.clone() }, QueueReceiver { shared })
 }
@@ -26,7 +26,7 @@ struct Shared {
 }
 
 struct Waiting {
-    lane: Lane,
+    lane: LaneQueue,
     is_closed: bool,
 }
 

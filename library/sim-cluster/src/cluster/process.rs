@@ -16,7 +16,7 @@ use tenure_replica::{
 
 use crate::disks::Disks;
 use crate::hosted::{AnyReplica, Hosted};
-use crate::observation::{MemberView, Recovered};
+use crate::observation::{MemberView, RecoveredLog};
 
 /// The maximum number of attempts to read back a recovered log. It exceeds the number of read
 /// errors that are ever injected into one disk.
@@ -90,7 +90,7 @@ impl Workers {
     }
 
     /// Reads the hard state and all entries back from the log's disk.
-    pub(super) fn recovered(&self) -> Recovered {
+    pub(super) fn recovered(&self) -> RecoveredLog {
         let wal = self.log.wal();
         let hard_state = wal.hard_state().map_or_else(HardState::default, |state| HardState {
             current_term: Term(state.current_term),
@@ -100,14 +100,14 @@ impl Workers {
         let first = wal.first_index();
         let last = wal.last().index;
         if first > last {
-            return Recovered { hard_state, start, entries: Vec::new() };
+            return RecoveredLog { hard_state, start, entries: Vec::new() };
         }
         // An injected read error may hit this reader too, so it retries.
         let mut reads = (0..MAX_READS).filter_map(|_| wal.read(first, last, usize::MAX).ok());
         let records = reads.next().expect("what was recovered can be read").into_iter();
         let entries = records
             .map(|record| from_record(record).expect("what was recovered was written by us"));
-        Recovered { hard_state, start, entries: entries.collect() }
+        RecoveredLog { hard_state, start, entries: entries.collect() }
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tenure_raft::{EntryId, HardState, Index, NodeId, Term};
 use tenure_replica::LogJob;
 
-use crate::observation::Recovered;
+use crate::observation::RecoveredLog;
 
 /// The durable part of one member's log.
 #[derive(Clone, Default, Debug)]
@@ -75,7 +75,7 @@ pub struct Disks {
 
 impl DurableLog {
     /// Creates the durable log from the content that a member has recovered.
-    pub fn from_recovered(recovered: &Recovered) -> DurableLog {
+    pub fn from_recovered(recovered: &RecoveredLog) -> DurableLog {
         DurableLog {
             hard_state: recovered.hard_state,
             start: recovered.start,
@@ -147,7 +147,7 @@ impl DurableLog {
 
     /// Whether `recovered` has the same hard state and entries as this log. Compacted entries are
     /// not compared, since a compaction need not survive a crash.
-    pub fn is_in(&self, recovered: &Recovered) -> bool {
+    pub fn is_in(&self, recovered: &RecoveredLog) -> bool {
         let above = self.start.index.max(recovered.start.index);
         let mut found =
             recovered.entries.iter().map(|entry| entry.id).filter(|id| id.index > above);
@@ -210,7 +210,7 @@ impl Disks {
     }
 
     /// Replaces a member's durable log with the log that it has recovered at a start.
-    pub fn recover(&mut self, member: NodeId, recovered: &Recovered) {
+    pub fn recover(&mut self, member: NodeId, recovered: &RecoveredLog) {
         self.members.insert(member, (DurableLog::from_recovered(recovered), Vec::new()));
     }
 }

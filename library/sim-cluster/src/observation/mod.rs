@@ -21,7 +21,7 @@ use crate::hosted::CheckpointTask;
 use crate::plan::{Disturbance, Slowdown};
 
 pub use message::{ShownMessage, kind_of};
-pub use views::{DiskPart, MemberError, MemberView, Recovered};
+pub use views::{DiskPart, MemberError, MemberView, RecoveredLog};
 
 /// The immediate outcome of sending a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -186,7 +186,7 @@ pub enum Observation<'a, R: ?Sized, A> {
         /// The member, just after its recovery.
         member: MemberView<'a, R>,
         /// The recovered content of the member's log.
-        recovered: &'a Recovered,
+        recovered: &'a RecoveredLog,
         /// The names of files that the next power loss could still destroy.
         unsynced_names: &'a [String],
         /// Whether the member's log had a torn tail, which recovery has truncated.

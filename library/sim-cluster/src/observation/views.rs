@@ -61,7 +61,7 @@ pub enum DiskPart {
 
 /// The recovered content of a log.
 #[derive(Clone, Debug)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// The term and the vote.
     pub hard_state: HardState,
     /// The id of the entry just before the log's first entry.
@@ -70,7 +70,7 @@ pub struct Recovered {
     pub entries: Vec<Entry>,
 }
 
-impl Recovered {
+impl RecoveredLog {
     /// The id of the last entry, or `start` if the log is empty.
     pub fn last(&self) -> EntryId {
         self.entries.last().map_or(self.start, |entry| entry.id)

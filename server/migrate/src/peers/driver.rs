@@ -13,7 +13,7 @@ use tenure_raft::{NodeId, Time};
 use tenure_replica::takeover::{self, Settlement};
 use tenure_replica::{MemberInfo, PeerMessage};
 use tenure_runtime::Options;
-use tenure_runtime::unstable::{Predecessor, PredecessorError, Recovered};
+use tenure_runtime::unstable::{Predecessor, PredecessorError, RecoveredMember};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -58,7 +58,7 @@ impl Driver {
         shared: Arc<Shared>,
         queue: mpsc::Receiver<Event>,
         options: &Options,
-        recovered: &Recovered<Kv>,
+        recovered: &RecoveredMember<Kv>,
     ) -> Driver {
         let max_leaderless_us =
             (MAX_LEADERLESS_TIMEOUTS * options.election_timeout).as_micros() as u64;

@@ -29,7 +29,7 @@ use tenure_raft::NodeId;
 use tenure_raft::takeover::follows_predecessor;
 use tenure_replica::takeover;
 use tenure_runtime::Options;
-use tenure_runtime::unstable::Recovered;
+use tenure_runtime::unstable::RecoveredMember;
 use tenure_service::{Predecessor, Service};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 
@@ -160,7 +160,7 @@ impl Migration {
     /// Creates the handler of etcd's peer protocol, and attaches it to a member that is about to
     /// start.
     pub fn attach(
-        recovered: &mut Recovered<Kv>,
+        recovered: &mut RecoveredMember<Kv>,
         options: &Options,
         settings: Settings,
     ) -> Migration {

@@ -16,12 +16,12 @@ const ENOSPC: i32 = 28;
 /// Checks that every stop of a member, and every corrupt snapshot, is explained by an injected
 /// fault.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Recovery {
+pub(crate) struct RecoveryChecker {
     /// Whether the simulator has flipped a bit in any member's read of a checkpoint in this run.
     has_misread: bool,
 }
 
-impl Checker for Recovery {
+impl Checker for RecoveryChecker {
     const RULES: &'static [&'static str] = &[CHECKER, FULL];
 
     #[inline]

@@ -9,7 +9,7 @@ use tenure_raft::{EntryId, NodeId};
 use tenure_sim_cluster::history::Disks;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::{Observation, Recovered};
+use crate::observation::{Observation, RecoveredLog};
 
 const CHECKER: &str = "durability";
 
@@ -44,7 +44,7 @@ fn check_recovered(
     disks: &Disks,
     member: NodeId,
     checkpoint: EntryId,
-    recovered: &Recovered,
+    recovered: &RecoveredLog,
 ) -> Verdict {
     let [without, with] = disks.after_crash(member, checkpoint);
     require(CHECKER, without.is_in(recovered) || with.is_in(recovered), || {
@@ -92,13 +92,13 @@ mod tests {
             .begin(member(), &LogJob::Write { hard_state, entries, commit_index: Index(0), token });
     }
 
-    fn found(term: u64, ids: &[EntryId]) -> Recovered {
-        Recovered { hard_state: in_term(term), start: EntryId::ZERO, entries: entries(ids) }
+    fn found(term: u64, ids: &[EntryId]) -> RecoveredLog {
+        RecoveredLog { hard_state: in_term(term), start: EntryId::ZERO, entries: entries(ids) }
     }
 
     #[test]
     fn durable_writes_must_survive_a_crash_and_in_flight_writes_may() {
-        let after_crash = |recovered: Recovered| {
+        let after_crash = |recovered: RecoveredLog| {
             let mut disks = Disks::default();
             write(&mut disks, 2, &[id(1, 1), id(2, 2)]);
             disks.finish(member());
@@ -124,7 +124,7 @@ mod tests {
             let mut disks = Disks::default();
             write(&mut disks, 3, &[id(1, 1), id(2, 2), id(3, 2)]);
             disks.finish(member());
-            let recovered = Recovered { start: checkpoint, ..found(3, &[]) };
+            let recovered = RecoveredLog { start: checkpoint, ..found(3, &[]) };
             check_recovered(&disks, member(), checkpoint, &recovered)
         };
         restart_with(id(9, 3)).unwrap();
