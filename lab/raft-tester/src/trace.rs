@@ -158,7 +158,7 @@ impl NodeState {
         }
         let last_applied = match report.state_machine {
             Some(_) => report.last_applied.ok_or("a state_machine needs its last_applied")?,
-            None => report.commit_index,
+            None => report.last_applied.unwrap_or(report.commit_index),
         };
         let last_index = snapshot_index + log.len() as u64;
         if u64::from(last_applied) > last_index.max(report.commit_index.into()) {

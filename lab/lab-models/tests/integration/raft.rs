@@ -134,6 +134,20 @@ fn each_correct_variant_passes() {
 }
 
 #[test]
+fn a_script_does_not_fail_a_correct_program_that_it_cannot_steer() {
+    let leases = "0 elect n1, 0 write n1 a, 100 cut n1, 101 timeout n2, 101 timeout n3, \
+                  102 elect n2, 102 write n2 a, 130 read n1 a";
+    for (variant, script, exemption) in [
+        (Switch::PreVote, "0 elect n1, 100 elect n2", "did not follow a step “elect”"),
+        (Switch::Leases, leases, "declares steady_clock"),
+    ] {
+        let trace = play(&mut PaperRaft::new(&[variant]), &script.parse().unwrap());
+        assert_eq!(trace.violation, None, "{variant:?}");
+        assert!(trace.exemptions.contains(&exemption), "{:?}", trace.exemptions);
+    }
+}
+
+#[test]
 fn groups_of_one_and_two_pass_with_and_without_faults() {
     for (nodes, seed) in [(1, 1), (2, 4)] {
         let case = Case::new(Stage::Replication, seed, &[]).with_nodes(nodes);

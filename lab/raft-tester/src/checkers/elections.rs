@@ -27,7 +27,13 @@ struct Vote {
 }
 
 impl Elections {
-    pub(crate) fn check(&mut self, change: &Transition<'_>, findings: &mut Vec<Finding>) {
+    /// Checks a step. `winner` has won the node's term, even if it crashed in that very step.
+    pub(crate) fn check(
+        &mut self,
+        change: &Transition<'_>,
+        winner: Option<NodeId>,
+        findings: &mut Vec<Finding>,
+    ) {
         let Transition { node, before, after, .. } = *change;
         if change.is_restart {
             self.discard_lost_votes(change);
@@ -35,7 +41,7 @@ impl Elections {
             let cause = format!("{node}'s term goes back from {} to {}", before.term, after.term);
             findings.push((Rule::MonotonicTerm, cause));
         }
-        findings.extend(self.check_vote(change));
+        findings.extend(self.check_vote(change, winner));
         if change.becomes_leader() {
             findings.extend(self.check_only_leader(change));
             findings.extend(self.check_majority(change));
@@ -55,12 +61,12 @@ impl Elections {
         }
     }
 
-    fn check_vote(&mut self, change: &Transition<'_>) -> Option<Finding> {
+    fn check_vote(&mut self, change: &Transition<'_>, winner: Option<NodeId>) -> Option<Finding> {
         let Transition { at_ms, node, after, .. } = *change;
         let candidate = after.voted_for?;
         let term = after.term;
         // Recording the winner of the term in place of the vote cannot elect anybody else.
-        if self.leaders.get(&term).is_some_and(|(leader, _)| *leader == candidate) {
+        if winner == Some(candidate) && !change.becomes_leader() {
             return None;
         }
         let vote = Vote { candidate, at_ms, last_entry: after.last_entry() };

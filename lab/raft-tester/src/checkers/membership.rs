@@ -34,6 +34,8 @@ struct Request {
     change: Change,
     target: NodeId,
     status: Status,
+    /// Whether a concurrent request for the same target may have undone this one.
+    may_be_undone: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -61,7 +63,7 @@ impl Membership {
     /// Begins a request, and returns the body of its message.
     pub(crate) fn request(&mut self, change: Change, target: NodeId) -> String {
         let id = FIRST_ID + self.requests.len();
-        self.requests.push(Request { change, target, status: Status::Open });
+        self.requests.push(Request { change, target, status: Status::Open, may_be_undone: false });
         json!({ "type": change.name(), "node": target, "msg_id": id }).to_string()
     }
 
@@ -83,7 +85,7 @@ impl Membership {
 
     /// Records a valid response, and returns it in words, unless its request has had an outcome.
     pub(crate) fn on_response(&mut self, node: NodeId, response: &Response) -> Option<String> {
-        let Request { change, target, status } =
+        let Request { change, target, status, .. } =
             &mut self.requests[response.in_reply_to - FIRST_ID];
         if *status != Status::Open {
             return None;
@@ -92,6 +94,10 @@ impl Membership {
         let ("error", Some(code)) = (response.kind.as_str(), response.code) else {
             // A step that ends in a crash reports no state, but may have appended two entries.
             *status = Status::Done(self.last_index + 2);
+            let moved = (*change != Change::Transfer).then_some(*target);
+            for request in self.requests.iter_mut().filter(|it| it.status == Status::Open) {
+                request.may_be_undone |= Some(request.target) == moved;
+            }
             return Some(format!("{text}: ok"));
         };
         if DEFINITE_ERRORS.contains(&code) {
@@ -146,7 +152,7 @@ impl Membership {
         if requests.clone().any(|it| it.change == place || is_joining(it)) {
             return None;
         }
-        if let Some(done) = requests.find(|it| it.is_done_at(index)) {
+        if let Some(done) = requests.find(|it| it.is_done_at(index) && !it.may_be_undone) {
             return Some(format!("the request to {} has succeeded", done.change.describe(node)));
         }
         (place != place_of(node, previous))

@@ -36,7 +36,7 @@ impl Checkers {
     pub(crate) fn check(&mut self, change: &Transition<'_>, activity: &Activity) -> Vec<Finding> {
         let mut findings = Vec::new();
         if change.is_restart || change.before != change.after {
-            self.elections.check(change, &mut findings);
+            self.elections.check(change, self.timers.leader_of(change.after.term), &mut findings);
             self.logs.check(change, &mut findings);
             self.state_machines.check(change, &mut findings);
             findings.extend(self.membership.check(change));

@@ -46,8 +46,8 @@ struct Timer {
     repeated: (u64, u64),
     /// The time since which the node has been running in its current term.
     term_since_ms: u64,
-    /// The number of replies in a row whose newer term the node did not adopt.
-    ignored_replies: u64,
+    /// The number of replies in a row whose newer term the node did not adopt, by their sender.
+    ignored_replies: BTreeMap<NodeId, u64>,
 }
 
 impl Timers {
@@ -96,7 +96,7 @@ impl Timers {
         let (from, to) = message.link;
         let timer = self.nodes.entry(to).or_default();
         if !matches!(state.role, Role::Leader | Role::Candidate) {
-            timer.ignored_replies = 0;
+            timer.ignored_replies.clear();
             return None;
         }
         if !message.is_reply_in_term || message.term <= state.term {
@@ -107,17 +107,21 @@ impl Timers {
             return None;
         }
         // A node may discard a reply for which it no longer waits, but not all replies.
-        timer.ignored_replies += 1;
+        let ignored = timer.ignored_replies.entry(from).or_default();
+        *ignored += 1;
         let cause = format!(
-            "{to} stays in term {} after {} replies from newer terms, the last from {from} \
-             in term {}",
-            state.term, timer.ignored_replies, message.term
+            "{to} stays in term {} after {ignored} replies from {from}, the last in term {}",
+            state.term, message.term
         );
-        (timer.ignored_replies >= 3).then_some((Rule::NewerTerm, cause))
+        (*ignored >= 3).then_some((Rule::NewerTerm, cause))
     }
 
     pub(crate) fn on_leader(&mut self, term: u64, node: NodeId) {
         self.leaders.insert(term, node);
+    }
+
+    pub(crate) fn leader_of(&self, term: u64) -> Option<NodeId> {
+        self.leaders.get(&term).copied()
     }
 
     pub(crate) fn on_clock_jump(&mut self, node: NodeId) {

@@ -3,15 +3,16 @@
 use super::{Cluster, CrashPoint};
 use crate::protocol::{ADMINISTRATOR, NodeId};
 use crate::random::Random;
-use crate::rule::{Rule, Violation};
+use crate::rule::Violation;
 use crate::script::{Action, Link, LinkFault, Links, Step};
 use crate::trace::{EventKind, Health};
 
-/// The number of timeouts after which [`Action::Elect`] fails.
+/// The number of timeouts after which [`Action::Elect`] gives up.
 const ELECTION_ATTEMPTS: usize = 40;
 
 impl Cluster<'_> {
-    /// Executes `action` now. An action that does not fit the node's health has no effect.
+    /// Executes `action` now. An action that does not fit the node's health, or that the program
+    /// has ruled out in its `init_ok`, has no effect.
     pub(crate) fn apply(&mut self, action: Action) -> Result<(), Violation> {
         // An election is recorded as its timeouts.
         if !matches!(action, Action::Elect(_)) {
@@ -19,6 +20,9 @@ impl Cluster<'_> {
         }
         let text = action.describe();
         match action {
+            Action::Timeout(_) if self.capabilities.steady_clock => {}
+            Action::Hold(..) | Action::Break(LinkFault::Double, _)
+                if self.capabilities.ordered_links => {}
             Action::Crash(node) if self.health(node) != Health::Down => {
                 self.crash(node, text);
             }
@@ -115,8 +119,9 @@ impl Cluster<'_> {
                 return Ok(());
             }
         }
-        let cause = format!("the script elects {node}, but it has lost {ELECTION_ATTEMPTS} times");
-        Err(self.violation(Rule::Liveness, cause))
+        // With PreVote or leases, a correct program keeps a rival that has won first (thesis §9.6).
+        self.has_failed_election = true;
+        Ok(())
     }
 
     fn advance_clock(&mut self, node: NodeId) {

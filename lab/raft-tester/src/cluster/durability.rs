@@ -59,7 +59,9 @@ impl Cluster<'_> {
     /// with its current term, and to send the messages that waited for them.
     pub(super) fn is_term_settled(&self, node: NodeId) -> bool {
         let since_ms = self.checkers.timers.term_since_ms(node);
-        since_ms.is_some_and(|ms| ms + self.capabilities.timeout_ms() <= self.now_ms)
+        // The stage `membership` does not follow the nodes' timers.
+        self.plan.stage != Stage::Membership
+            && since_ms.is_some_and(|ms| ms + self.capabilities.timeout_ms() <= self.now_ms)
     }
 
     fn require_quorum(

@@ -90,6 +90,8 @@ pub(crate) struct Cluster<'a> {
     /// The memory that the nodes' output and their states have used, in bytes.
     output_bytes: usize,
     stderr_bytes: usize,
+    /// Whether a step `elect` has not made its node the leader.
+    has_failed_election: bool,
     pub(crate) now_ms: u64,
     pub(crate) capabilities: Capabilities,
     pub(crate) states: Vec<Arc<NodeState>>,
@@ -121,6 +123,7 @@ impl Cluster<'_> {
             durable_index: 0,
             output_bytes: 0,
             stderr_bytes: 0,
+            has_failed_election: false,
             now_ms: 0,
             capabilities: Capabilities::default(),
             states: (0..plan.nodes).map(|_| Arc::default()).collect(),
@@ -152,6 +155,7 @@ impl Cluster<'_> {
         let exemptions = [
             ("declares ordered_links", self.capabilities.ordered_links),
             ("declares steady_clock", self.capabilities.steady_clock),
+            ("did not follow a step “elect”", self.has_failed_election),
             ("has no learners", unsupported.contains(&Change::AddLearner)),
             ("has no transfers", unsupported.contains(&Change::Transfer)),
             ("reports no state", !self.has_states()),

@@ -52,19 +52,23 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// Requires a removal, an addition and a transfer, so that refusing all of them does not pass.
+    /// Requires each kind of change, so that refusing them does not pass.
     pub(super) fn await_changes(&mut self) -> Result<(), Violation> {
         let Some(target) = self.nodes().find(|it| Some(*it) != self.leader()) else {
             return Ok(());
         };
-        for change in [Change::Remove, Change::AddVoter, Change::Transfer] {
+        for change in [Change::Remove, Change::AddLearner, Change::AddVoter, Change::Transfer] {
             let is_done = |it: &Self| match change {
-                Change::Transfer => {
-                    it.leader() == Some(target)
-                        || it.checkers.membership.unsupported.contains(&change)
+                Change::AddLearner | Change::Transfer
+                    if it.checkers.membership.unsupported.contains(&change) =>
+                {
+                    true
                 }
+                Change::Transfer => it.leader() == Some(target),
                 // An earlier change may have left the target as the only voter.
                 Change::Remove if it.configuration().voters.iter().eq([&target]) => true,
+                // A program need not demote a voter.
+                Change::AddLearner if it.configuration().voters.contains(&target) => true,
                 _ => it.is_settled() && place_of(target, it.configuration()) == change,
             };
             if !self.repeat_at_leader(|leader| Action::Admin(leader, change, target), is_done)? {

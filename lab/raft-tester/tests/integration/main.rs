@@ -3,6 +3,8 @@
 
 #![forbid(unsafe_code)]
 
+mod timelines;
+
 use std::collections::VecDeque;
 
 use serde_json::{Value, json};
