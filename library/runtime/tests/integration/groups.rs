@@ -105,6 +105,28 @@ async fn group_restarts_independently_and_only_on_its_own_directory() {
     assert_eq!(read(&start(0, "one").await.unwrap(), |counter| counter.0).await, 2);
 }
 
+#[cfg(feature = "tls")]
+#[tokio::test]
+async fn groups_share_a_tls_listener() {
+    let cluster = Cluster::new(3);
+    let list = [0, 1, 2].map(|n| format!("m{n}={}", cluster.url(n).replace("unix:", "unixs:")));
+    let mut tls = tenure_runtime::TlsSettings::default();
+    tls.auto_tls = true;
+    let mut members = Vec::new();
+    for name in ["m0", "m1", "m2"] {
+        let groups = Groups::new(Host::default()).unwrap();
+        for group in ["one", "two"] {
+            let directory = cluster.directory.path().join(name).join(group);
+            let options = Options::new(name, directory, &list.join(",")).in_group(&groups, group);
+            members.push(Member::start(options.tls(tls.clone()), Counter(0)).await.unwrap());
+        }
+    }
+    for (member, sum) in members.iter().zip([1, 1, 2, 2, 3, 3]) {
+        let session = member.open_session().await.unwrap();
+        assert_eq!(member.propose_once(session, 1, 1).await, Ok(sum));
+    }
+}
+
 /// A state machine whose snapshots, and whose command `true`, wait while `gate` is locked.
 #[derive(Clone, Default)]
 struct Gated {

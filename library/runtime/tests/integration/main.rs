@@ -7,6 +7,7 @@ mod cluster;
 mod databases;
 mod examples;
 mod faulty_machines;
+mod group_faults;
 mod groups;
 mod membership;
 mod one_way;

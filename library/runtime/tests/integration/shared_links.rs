@@ -38,13 +38,13 @@ impl Transport for Counting {
 }
 
 /// One of three processes, with a member of each group.
-struct Process {
-    members: Vec<Member<Counter>>,
+pub(crate) struct Process {
+    pub(crate) members: Vec<Member<Counter>>,
     dials: Arc<AtomicUsize>,
 }
 
 impl Process {
-    async fn start(cluster: &Cluster, number: u8, count: usize) -> Process {
+    pub(crate) async fn start(cluster: &Cluster, number: u8, count: usize) -> Process {
         let host = Host::simulated(&cluster.machine(number));
         let url = cluster.url(number).parse().unwrap();
         let listener = host.bind(&url, None, false).await.unwrap().socket;
@@ -55,13 +55,15 @@ impl Process {
         let mut members = Vec::new();
         for group in 0..count {
             let options = Options::new(&format!("m{number}"), format!("/{group}"), &list)
+                .snapshot_entries(16)
+                .catch_up_entries(4)
                 .in_group(&groups, &format!("shard-{group}"));
             members.push(Member::start(options, Counter::default()).await.unwrap());
         }
         Process { members, dials }
     }
 
-    async fn start_all(cluster: &Cluster, count: usize) -> [Process; 3] {
+    pub(crate) async fn start_all(cluster: &Cluster, count: usize) -> [Process; 3] {
         let start = |number| Process::start(cluster, number, count);
         let processes = [start(0).await, start(1).await, start(2).await];
         sleep(5 * SECOND).await;
@@ -76,7 +78,7 @@ impl Process {
         }
     }
 
-    fn led_groups(&self) -> Vec<bool> {
+    pub(crate) fn led_groups(&self) -> Vec<bool> {
         self.members.iter().map(|member| member.leadership().borrow().is_leader).collect()
     }
 
