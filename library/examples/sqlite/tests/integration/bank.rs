@@ -1,11 +1,13 @@
 //! Tests of the application, with commands at the limits of their types.
 
 use std::path::Path;
+use std::time::Duration;
 
 use replicated_sqlite::bank::{Bank, Command, MAX_NAME_BYTES, Rejection, SCHEMA, compute_hash};
 use tempfile::tempdir;
-use tenure_runtime::StateMachine;
+use tenure_backup::{ContinuousBackup, Encryption, Settings, Target};
 use tenure_runtime::testing::Cluster;
+use tenure_runtime::{Member, Options, StateMachine};
 use tenure_testkit::{Random, Simulation};
 
 use crate::sqlite3;
@@ -80,6 +82,45 @@ fn a_database_on_which_members_could_stop_or_differ_is_refused() {
         let error = Bank::open(&path).err().expect(reason).to_string();
         assert!(error.contains(reason), "{error}");
     }
+}
+
+#[tokio::test]
+async fn the_continuous_backup_restores_imported_rows_and_later_commands() {
+    let directory = tempdir().unwrap();
+    let root = directory.path();
+    let bank = |name: &str| Bank::open(&root.join(format!("{name}.sqlite"))).unwrap();
+    let options = |name: &str| {
+        let cluster = format!("{name}=unix://{}/{name}.sock", root.display());
+        Options::new(name, root.join(name), &cluster).snapshot_entries(8)
+    };
+    let url = format!("file://{}/backup", root.display());
+    let backup = ContinuousBackup::open(&url, Encryption::none()).unwrap();
+    let accounts = "INSERT INTO account VALUES (1, 'ann', 100), (2, 'bob', 0)";
+    sqlite3(&root.join("old.sqlite"), &[SCHEMA, accounts]);
+    tenure_runtime::import(&options("old"), bank("old")).await.unwrap();
+    let old = Member::start(options("old").max_backup_lag_bytes(1 << 20), bank("old"));
+    let old = old.await.unwrap();
+
+    let write = async {
+        // The transfers must be in the log after the base snapshot, so that they are replayed.
+        while backup.restore(&options("base"), bank("base"), None, Target::Latest).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        for id in 0..50 {
+            old.propose(transfer(id, 1, 2, 1)).await.unwrap().unwrap();
+        }
+        backup.flush(&old, Settings::default(), Duration::from_secs(30)).await
+    };
+    tokio::select! {
+        result = backup.upload(old.clone(), Settings::default()) => panic!("{result:?}"),
+        flushed = tokio::time::timeout(Duration::from_secs(60), write) => assert!(flushed.unwrap()),
+    }
+
+    backup.restore(&options("new"), bank("new"), None, Target::Latest).await.unwrap();
+    let new = Member::start(options("new"), bank("new")).await.unwrap();
+    assert_eq!(new.read(rows).await.unwrap(), old.read(rows).await.unwrap());
+    assert_eq!(new.propose(transfer(50, 1, 2, 1)).await.unwrap(), Ok(49));
+    assert!(new.read(hash_is_current).await.unwrap());
 }
 
 fn generate(random: &mut Random, _: &Bank) -> Command {
