@@ -38,19 +38,17 @@ class Sandbox(contextlib.ExitStack):
         Sandbox.active.append(self)
         self.callback(Sandbox.active.remove, self)
 
-    def port(self):
-        """Returns a free TCP port, which no other sandbox on this machine gets meanwhile."""
-        for port in itertools.islice(_candidates, len(PORTS)):
-            # The UDP port of the same number serves as a lock that dies with this process.
-            lock = socket.socket(type=socket.SOCK_DGRAM)
-            try:
-                lock.bind(("127.0.0.1", port))
-                socket.create_server(("127.0.0.1", port)).close()
-            except OSError:
-                lock.close()
-                continue
-            self.enter_context(lock)
-            return port
+    def port(self, count=1):
+        """Returns the first of `count` consecutive free TCP ports, which no other sandbox gets."""
+        for first in itertools.islice(_candidates, len(PORTS)):
+            with contextlib.suppress(OSError), contextlib.ExitStack() as locks:
+                for port in range(first, first + count):
+                    # The UDP port of the same number serves as a lock that dies with this process.
+                    lock = locks.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+                    lock.bind(("127.0.0.1", port))
+                    socket.create_server(("127.0.0.1", port)).close()
+                self.enter_context(locks.pop_all())
+                return first
         raise RuntimeError(f"no free port in {PORTS}")
 
     def address(self):
