@@ -1,0 +1,1 @@
+"""The benchmarks, and the code that they share. See README.md."""

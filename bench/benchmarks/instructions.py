@@ -1,0 +1,111 @@
+"""Instructions and allocations per request, under Valgrind.
+
+The counts are the sums for three members. Unlike CPU time, they hardly depend on the machine's
+speed or load. They leave out the kernel and checkpoints. The members' profiles stay in
+target/instructions, for callgrind_annotate.
+"""
+
+import json
+import re
+import shutil
+
+from bench.generators import go_client, go_client_program
+from bench.rounds import logs_on_failure, table
+from tests.harness import programs
+from tests.harness.cluster import Cluster, server_command
+from tests.harness.processes import ROOT, run
+from tests.harness.sandbox import Sandbox
+
+RECORDED = ROOT / "bench/instructions.json"
+PROFILES = programs.TARGET / "instructions"
+# The kind of request, the requests in a burst, and the number of bursts. Large bursts show the cost
+# of a request itself, and single requests that of a round of messages.
+LOADS = [
+    ("put", 256, 8),
+    ("get", 256, 8),
+    ("txn", 256, 8),
+    ("mixed", 256, 8),
+    ("put", 1, 200),
+    ("get", 1, 200),
+]
+FLAGS = [
+    "--worker-threads=1",
+    # Heartbeats would make the counts depend on the duration.
+    "--heartbeat-interval=2000",
+    "--election-timeout=20000",
+    # Checkpoints begin at random.
+    "--snapshot-count=1000000",
+    # Under Valgrind, round trips on loopback can be slow enough to enable early commit.
+    "--early-commit=off",
+    # For the same reason, many requests would be logged as slow.
+    "--warning-unary-request-duration=1h",
+]
+INSTRUCTIONS = re.compile(r"^totals: (\d+)", re.MULTILINE)
+ALLOCATIONS = re.compile(r"^cfn=mi_(?:m|z|re)alloc_aligned\ncalls=(\d+)", re.MULTILINE)
+
+
+def add_arguments(parser):
+    text = "make bench/test_cost.py expect these counts, after an intended change or a new compiler"
+    parser.add_argument("--record", action="store_true", help=text)
+
+
+def main(options):
+    with Sandbox() as sandbox, logs_on_failure(sandbox):
+        counts = measure(sandbox)
+    print(report(counts))
+    if options.record:
+        RECORDED.write_text(json.dumps(counts, indent=2) + "\n")
+
+
+def report(counts):
+    rows = [[load, it["instructions"], it["allocations"]] for load, it in counts.items()]
+    return table(["load", "instructions", "allocations"], rows)
+
+
+def measure(sandbox):
+    """Returns the counts of each load."""
+    programs.debian("valgrind")
+    go_client_program()
+    shutil.rmtree(PROFILES, ignore_errors=True)
+    valgrind = ["valgrind", "--tool=callgrind", "--instr-atstart=no", "--compress-strings=no"]
+    valgrind += [f"--callgrind-out-file={sandbox.path}/callgrind.%p", vgdb_prefix(sandbox)]
+    cluster = Cluster(sandbox, 3, *FLAGS, command=[*valgrind, *server_command("tenure")]).start()
+    # A request at a follower takes the longest path.
+    follower = next(filter(is_follower, cluster.members))
+    go_client(follower.address, "fill")
+    callgrind(cluster, "instrumentation", "on")
+    return {
+        f"{kind} in bursts of {burst}": count(cluster, follower, kind, burst, bursts)
+        for kind, burst, bursts in LOADS
+    }
+
+
+def is_follower(member):
+    # `Cluster.followers` reads /metrics, for which a member needs the vDSO. Valgrind provides none.
+    status = json.loads(member.ctl("endpoint", "status", "--write-out=json"))[0]["Status"]
+    return status["leader"] != status["header"]["member_id"]
+
+
+def vgdb_prefix(sandbox):
+    return f"--vgdb-prefix={sandbox.path}/vgdb"
+
+
+def callgrind(cluster, *command):
+    for member in cluster.members:
+        run("vgdb", vgdb_prefix(cluster.sandbox), f"--pid={member.process.pid}", *command)
+
+
+def count(cluster, follower, kind, burst, bursts):
+    callgrind(cluster, "zero")
+    go_client(follower.address, "bursts", kind, burst, bursts)
+    callgrind(cluster, "dump")
+    directory = PROFILES / f"{kind}-{burst}"
+    directory.mkdir(parents=True)
+    for path in cluster.sandbox.path.glob("callgrind.*.*"):
+        shutil.move(path, directory)
+    profiles = "".join(path.read_text() for path in directory.iterdir())
+    requests = burst * bursts
+    return {
+        "instructions": sum(map(int, INSTRUCTIONS.findall(profiles))) // requests,
+        "allocations": round(sum(map(int, ALLOCATIONS.findall(profiles))) / requests, 1),
+    }

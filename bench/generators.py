@@ -1,0 +1,53 @@
+"""The load generators: two on stock clients of etcd, and `tenure bench`."""
+
+import functools
+import json
+import os
+import shutil
+from pathlib import Path
+
+from bench.rounds import parse_figures
+from tests.harness import programs
+from tests.harness.load import Load
+from tests.harness.processes import output
+
+
+@functools.cache
+def stock_program():
+    """Builds bench/stock, which uses the `etcd-client` crate."""
+    if not shutil.which("protoc"):
+        manifest = "--manifest-path=bench/stock/Cargo.toml"
+        metadata = output("cargo", "metadata", "--locked", "--format-version=1", manifest)
+        manifests = {it["name"]: it["manifest_path"] for it in json.loads(metadata)["packages"]}
+        crate = Path(manifests["protoc-bin-vendored-linux-x86_64"]).parent
+        os.environ["PROTOC"] = str(crate / "bin/protoc")
+    return programs.cargo("bench/stock", "stock")
+
+
+def stock(cluster, *arguments):
+    """Runs bench/stock against all members, and returns its output."""
+    env = {"CERTIFICATES": cluster.certificates.directory} if cluster.certificates else {}
+    return output(stock_program(), cluster.endpoints, *arguments, env=env)
+
+
+def stock_load(cluster, kind, clients, seconds, value_bytes=256):
+    """Runs a closed loop of bench/stock. Returns its rate, and times per request in µs."""
+    text = stock(cluster, "load", kind, clients, value_bytes, seconds, cluster.pids)
+    return parse_figures(text, ["ops/s", "p50", "p99", "CPU", "event loop"])
+
+
+def go_client_program():
+    """Builds bench/go-client, which uses etcd's Go client."""
+    return programs.go("bench", "./go-client")
+
+
+def go_client(addresses, *arguments):
+    """Runs bench/go-client, and returns its output."""
+    return output(go_client_program(), addresses, *arguments)
+
+
+def own_load(cluster, seconds, *arguments):
+    """Runs `tenure bench`, of which no request may fail. Returns its rate, and CPU µs a request."""
+    load = Load(cluster, *arguments, f"--seconds={seconds}", "--warm-up-seconds=1")
+    load.process.finish()
+    return {"ops/s": load.figure("throughput"), "CPU": load.figure("servers' CPU")}
