@@ -1,6 +1,6 @@
 //! `cores CORE IN_FLIGHT ENTRIES`: three nodes in one thread replicate `ENTRIES` entries of 128
 //! bytes, `IN_FLIGHT` at a time. Messages are delivered and writes complete instantly, so only the
-//! Raft core does any work. The script `run` counts the instructions.
+//! Raft core does any work. `bench/run cores` counts the instructions.
 
 mod raft_rs;
 #[path = "../../../library/raft/benches/core/three_nodes.rs"]

@@ -1,4 +1,5 @@
-//! One member of the benchmark's cluster. `measure.py` describes its arguments and requests.
+//! One member of the benchmark's cluster. `bench/benchmarks/database.py` describes its arguments
+//! and requests.
 #![forbid(unsafe_code)]
 
 mod counters;

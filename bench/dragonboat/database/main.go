@@ -1,4 +1,4 @@
-// One member that replicates an SQLite database with dragonboat. bench/database/measure.py
+// One member that replicates an SQLite database with dragonboat. bench/benchmarks/database.py
 // describes its arguments and requests.
 package main
 

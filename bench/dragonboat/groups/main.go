@@ -1,4 +1,4 @@
-// One of three processes that run many replicated counters with dragonboat: see bench/groups/run.
+// One of three processes that run many replicated counters with dragonboat: see `bench/run groups`.
 //
 //	groups ID FIRST_PORT GROUPS
 //

@@ -1,4 +1,4 @@
-//! One of three processes that run many replicated counters: see `run`.
+//! One of three processes that run many replicated counters: see `bench/run groups`.
 //!
 //! ```text
 //! groups ID FIRST_PORT GROUPS
