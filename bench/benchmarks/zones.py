@@ -1,0 +1,31 @@
+"""Slow links, cut links and slow leaders, beside etcd and ZooKeeper.
+
+Runs `tenure bench zones` without and with TLS. A round takes half an hour. Needs Java and Maven.
+
+    bench/run zones -- latency-3 slow-cpu --rounds 3
+"""
+
+from bench.servers import etcd
+from tests.harness import programs
+from tests.harness.processes import stream
+from tests.harness.sandbox import Sandbox
+
+
+def add_arguments(parser):
+    parser.add_argument("arguments", nargs="*", help="arguments of `tenure bench zones`, after --")
+
+
+def main(options):
+    with Sandbox() as sandbox:
+        arguments = [
+            f"--etcd-binary={etcd()}",
+            f"--zookeeper-classpath={programs.class_path('zookeeper')}",
+            f"--base-port={sandbox.port(15)}",
+            # The data is not in the sandbox, so that the members' logs outlast a failure.
+            f"--data={programs.TARGET}/zones",
+            "--write-out=markdown",
+            *options.arguments,
+        ]
+        stream(programs.tenure(), "bench", "zones", *arguments)
+        print(flush=True)
+        stream(programs.tenure(), "bench", "zones", *arguments, "--tls")
