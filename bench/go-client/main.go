@@ -6,6 +6,12 @@
 //	    runs a closed loop, and prints the requests per second
 //	go-client ENDPOINTS bursts KIND CLIENTS COUNT
 //	    sends COUNT bursts of one request per client, to the connections in turn
+//	go-client ENDPOINT latency KIND|keep-alive SECONDS
+//	    prints the median latency of one client, in ms
+//	go-client ENDPOINT compaction
+//	    compacts the history, and prints the latency of the slowest put meanwhile, in ms
+//	go-client ENDPOINT snapshot
+//	    downloads a snapshot, and prints the time in ms
 //
 // KIND is put, get, txn (compare-and-put) or mixed (80% gets and 20% puts).
 package main
@@ -43,6 +49,10 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+func keyName(index int) string {
+	return fmt.Sprintf("/registry/pods/namespace-%04d/pod-%09d", index/1000, index)
+}
+
 func randomValue() string {
 	value := make([]byte, valueBytes)
 	must(rand.Read(value))
@@ -54,8 +64,7 @@ func request(kv etcd.KV, kind string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	number := requests.Add(1)
-	index := number * stride % keys
-	key := fmt.Sprintf("/registry/pods/namespace-%04d/pod-%09d", index/1000, index)
+	key := keyName(int(number * stride % keys))
 	switch {
 	case kind == "put" || kind == "mixed" && number%5 == 0:
 		must(kv.Put(ctx, key, randomValue()))
@@ -107,6 +116,7 @@ func connect(endpoints []string) (kvs []etcd.KV) {
 
 func main() {
 	kvs := func() []etcd.KV { return connect(strings.Split(os.Args[1], ",")) }
+	client := func() *etcd.Client { return must(etcd.NewFromURL(os.Args[1])) }
 	number := func(argument int) int { return must(strconv.Atoi(os.Args[argument])) }
 	switch {
 	case len(os.Args) == 3 && os.Args[2] == "fill":
@@ -115,6 +125,12 @@ func main() {
 		load(kvs(), os.Args[3], number(4), number(5))
 	case len(os.Args) == 6 && os.Args[2] == "bursts":
 		bursts(kvs(), os.Args[3], number(4), number(5))
+	case len(os.Args) == 5 && os.Args[2] == "latency":
+		printMilliseconds(medianLatency(client(), os.Args[3], number(4)))
+	case len(os.Args) == 3 && os.Args[2] == "compaction":
+		printMilliseconds(slowestPutDuringCompaction(client()))
+	case len(os.Args) == 3 && os.Args[2] == "snapshot":
+		printMilliseconds(snapshotTime(client()))
 	default:
 		log.Fatal("usage: see bench/go-client/main.go")
 	}

@@ -1,0 +1,143 @@
+"""The figures of README.md, beside etcd.
+
+Measures three members of each system with default settings, in alternating rounds. Takes about six
+minutes. docs/reference/benchmarks.md describes each row.
+"""
+
+import datetime
+import json
+import os
+import re
+import statistics
+import sys
+import textwrap
+import time
+from functools import partial
+
+from bench.benchmarks import failover
+from bench.generators import go_client, go_client_program, stock, stock_load, stock_program
+from bench.rounds import MIB, add_rounds, bold, run_rounds, table
+from bench.servers import SYSTEMS, etcd, new_cluster
+from tests.harness import programs
+from tests.harness.processes import ROOT, output
+
+KEYS = 50_000
+
+PUTS = "Puts per second, 64 clients"
+READS = "Linearizable reads per second, 256 clients"
+KUBERNETES = "Kubernetes-shaped writes per second"
+PUT_LATENCY = "Put latency of one client, ms"
+MEMORY = f"Memory of a member with {KEYS:,} keys, MiB"
+KILLED = "Write pause after the leader is killed, ms"
+FROZEN = "Write pause after the leader freezes, ms"
+COMPACTION = "Slowest put during a compaction, ms"
+SNAPSHOT = "Time to download a snapshot, ms"
+KEEP_ALIVE = "Lease keep-alive latency of one client, ms"
+HIGHER_IS_BETTER = [PUTS, READS, KUBERNETES]
+ROWS = [*HIGHER_IS_BETTER, PUT_LATENCY, KILLED, FROZEN, MEMORY, COMPACTION, SNAPSHOT, KEEP_ALIVE]
+
+README = ROOT / "README.md"
+SECTION = re.compile(r"(?<=<!-- headline -->).*?(?=<!-- /headline -->)", re.DOTALL)
+PICTURE = """\
+<picture>
+  <source media="(prefers-color-scheme: dark)" srcset="docs/images/headline-dark.svg">
+  <img alt="A bar chart of the ratios in the table below" src="docs/images/headline-light.svg">
+</picture>"""
+
+
+def add_arguments(parser):
+    add_rounds(parser, seconds=3)
+    parser.add_argument("--write", action="store_true", help="update README.md and its chart")
+
+
+def main(options):
+    if options.write and not SECTION.search(README.read_text()):
+        sys.exit("README.md lacks the markers <!-- headline --> and <!-- /headline -->")
+    for build in (programs.tenure, etcd, go_client_program, stock_program):
+        build()
+    medians = measure(options.rounds, options.seconds)
+    report = f"{format_table(medians)}\n\n{describe_run(options.rounds)}"
+    print(report)
+    if options.write:
+        write(README, medians, report)
+
+
+def measure(rounds, seconds):
+    """Returns Tenure's and etcd's median for each row."""
+    loads = [partial(measure_requests, seconds), partial(measure_kubernetes, seconds)]
+    results = run_rounds(rounds, SYSTEMS, *loads, measure_state)
+    faults = json.loads(failover.report(rounds, "json"))
+    for row, signal in [(KILLED, "SIGKILL"), (FROZEN, "SIGSTOP")]:
+        pauses = faults[f"{signal} to the leader"]["longest time without a write, ms"]
+        results.values[row] = {system: pauses[system.lower()] for system in SYSTEMS}
+    return {row: results.medians(row, SYSTEMS) for row in ROWS}
+
+
+def measure_requests(seconds, sandbox, system):
+    cluster = new_cluster(sandbox, system).start()
+    go_client(cluster.addresses, "fill")
+    # Two of three clients are at a follower. A random member would make the rounds differ.
+    follower = cluster.followers()[0].address
+    yield PUT_LATENCY, float(go_client(follower, "latency", "put", 1))
+    yield KEEP_ALIVE, float(go_client(follower, "latency", "keep-alive", 1))
+    yield READS, float(go_client(cluster.addresses, "load", "get", 256, seconds))
+    yield PUTS, float(go_client(cluster.addresses, "load", "put", 64, seconds))
+
+
+def measure_kubernetes(seconds, sandbox, system):
+    cluster = new_cluster(sandbox, system).start()
+    yield KUBERNETES, stock_load(cluster, "kubernetes", 64, seconds, value_bytes=8192)["ops/s"]
+
+
+def measure_state(sandbox, system):
+    cluster = new_cluster(sandbox, system).start()
+    # The second version of each key gives the compaction something to remove. Transactions would
+    # be faster, but would inflate the last 5,000 log entries, which etcd keeps in memory.
+    for _ in range(2):
+        stock(cluster, "fill", KEYS, 256)
+    time.sleep(2)
+    # The resident size would count etcd's mapped file, but not the cached files of Tenure.
+    sizes = [member.process.memory_bytes("RssAnon") for member in cluster.members]
+    yield MEMORY, statistics.mean(sizes) / MIB
+    follower = cluster.followers()[0].address
+    yield SNAPSHOT, float(go_client(follower, "snapshot"))
+    yield COMPACTION, float(go_client(follower, "compaction"))
+
+
+def advantage(row, own, other):
+    """Returns the factor by which `own` is better than `other`. It is below 1 if `own` is worse."""
+    return own / other if row in HIGHER_IS_BETTER else other / own
+
+
+def format_table(medians):
+    rows = []
+    for row, (own, other) in medians.items():
+        is_ahead = advantage(row, own, other) > 1
+        rows.append([row, bold(own), other] if is_ahead else [row, own, bold(other)])
+    return table(["", *SYSTEMS], rows)
+
+
+def version(system, program):
+    return re.search(rf"{system} Version: (\S+)", output(program, "--version"))[1]
+
+
+def describe_run(rounds):
+    statistic = f"Medians of {rounds} alternating rounds" if rounds > 1 else "One round"
+    sentence = (
+        f"{statistic} of [`bench/run headline`](docs/reference/benchmarks.md#the-headline-figures) "
+        f"on {datetime.date.today()}, in which three members of Tenure "
+        f"{version('Tenure', programs.tenure())} or etcd {version('etcd', etcd())} shared "
+        f"{len(os.sched_getaffinity(0))} cores with a stock client (with our own for the pauses)."
+    )
+    return textwrap.fill(sentence, 100, break_on_hyphens=False)
+
+
+def write(readme, medians, report):
+    """Replaces the marked section of `readme`, and draws the charts that it shows."""
+    # Importing matplotlib at the top would delay every benchmark, and the list of them.
+    from bench import chart
+
+    advantages = {re.sub(", (ms|MiB)$", "", row): advantage(row, *medians[row]) for row in medians}
+    for name, theme in chart.THEMES.items():
+        chart.draw(advantages, theme, readme.parent / f"docs/images/headline-{name}.svg")
+    readme.write_text(SECTION.sub(lambda _: f"\n{PICTURE}\n\n{report}\n", readme.read_text()))

@@ -1,0 +1,55 @@
+"""The chart of README.md: the factor by which Tenure or etcd is better, for each figure."""
+
+import math
+from typing import NamedTuple
+
+import matplotlib
+from matplotlib.figure import Figure
+
+
+class Theme(NamedTuple):
+    text: str
+    grid: str
+    tenure: str
+    etcd: str
+
+
+THEMES = {
+    "light": Theme(text="#1f2328", grid="#e1e6eb", tenure="#0a58ca", etcd="#b45309"),
+    "dark": Theme(text="#e6edf3", grid="#2a313c", tenure="#58a6ff", etcd="#f0a04b"),
+}
+
+
+def draw(advantages, theme, path):
+    """Draws a bar for each name in `advantages`. A factor above 1 means that Tenure is better."""
+    # The fixed salt and the missing date make the file depend only on the figures.
+    style = {"svg.hashsalt": "tenure", "font.size": 10, "text.color": theme.text}
+    with matplotlib.rc_context(style):
+        figure = Figure(figsize=(8.4, 0.7 + 0.26 * len(advantages)), layout="constrained")
+        axes = figure.subplots()
+        exponents = [math.log10(factor) for factor in advantages.values()]
+        colors = [theme.tenure if it > 0 else theme.etcd for it in exponents]
+        bars = axes.barh(list(advantages), exponents, height=0.62, color=colors, zorder=2)
+        axes.bar_label(bars, [factor_label(it) for it in exponents], padding=4)
+        draw_axes(axes, theme, min(*exponents, -1) - 0.45, max(*exponents, 1) + 0.45)
+        figure.savefig(path, transparent=True, metadata={"Date": None})
+
+
+def factor_label(exponent):
+    factor = 10 ** abs(exponent)
+    return f"{factor:.1f}×" if factor < 10 else f"{factor:.0f}×"
+
+
+def draw_axes(axes, theme, left, right):
+    ticks = range(math.ceil(left), math.floor(right) + 1)
+    axes.set_xticks(ticks, [f"{10 ** abs(it)}×" if it else "equal" for it in ticks])
+    axes.set_xlim(left, right)
+    axes.set_xlabel("ratio of the medians, on a logarithmic scale", color=theme.text, size=9)
+    axes.invert_yaxis()
+    axes.tick_params(length=0, labelcolor=theme.text)
+    axes.spines[:].set_visible(False)
+    axes.grid(axis="x", color=theme.grid)
+    axes.axvline(0, color=theme.text, linewidth=0.8, zorder=3)
+    heading = {"transform": axes.get_xaxis_transform(), "weight": "bold", "va": "bottom"}
+    axes.text(-0.06, 1.01, "← etcd is better", color=theme.etcd, ha="right", **heading)
+    axes.text(0.06, 1.01, "Tenure is better →", color=theme.tenure, **heading)
