@@ -73,6 +73,10 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    # Servers and clients read flags from these variables, and refuse a flag that is set twice.
+    for name in list(os.environ):
+        if name.startswith(("ETCD_", "ETCDCTL_", "TENURE_")):
+            del os.environ[name]
     # A terminated run must also stop its processes.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
