@@ -16,10 +16,12 @@ class Certificates:
         self._create("ca", "ca")
         self.issue("leaf", common_name)
 
-    def issue(self, name, common_name):
-        """Creates `NAME.crt` and `NAME.key` for 127.0.0.1, and returns their paths."""
+    def issue(self, name, common_name, alternative_names=("IP:127.0.0.1",)):
+        """Creates `NAME.crt` and `NAME.key`, and returns their paths."""
         issuer = ["-CA", self.ca, "-CAkey", self.directory / "ca.key"]
-        extensions = ["-addext=basicConstraints=CA:FALSE", "-addext=subjectAltName=IP:127.0.0.1"]
+        extensions = ["-addext=basicConstraints=CA:FALSE"]
+        if alternative_names:
+            extensions.append(f"-addext=subjectAltName={','.join(alternative_names)}")
         return self._create(name, common_name, *issuer, *extensions)
 
     def server_flags(self):
