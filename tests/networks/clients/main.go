@@ -1,6 +1,6 @@
 // Clients sends five puts and five linearizable reads a second to the given endpoints in turn, with
 // etcd's Go client, and holds leases of 5 s at each, and optionally ZooKeeper sessions of 6 s. It
-// prints the results as shell variables.
+// prints the results as NAME=VALUE pairs.
 package main
 
 import (
