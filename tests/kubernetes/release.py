@@ -1,27 +1,31 @@
-"""A release of the chart, the faults that scenarios inject, and the check of its data."""
+"""A release of the chart, the faults that cases inject, and the check of its data."""
 
 import contextlib
+import functools
+import itertools
 import json
-import os
 import time
 from collections import namedtuple
 
-from kube import Namespace, holds, is_ready, is_running, restarts, run, wait
+from tests.harness.certificates import Certificates
+from tests.harness.processes import run
+from tests.helm.chart import CHART
+from tests.kubernetes.kube import (
+    Namespace,
+    holds,
+    is_ready,
+    is_running,
+    restarts,
+    wait_for,
+)
 
 NAME = "db-tenure"
 STATEFULSET = f"statefulset/{NAME}"
-SCENARIOS = {}
 # The longest time without an acknowledged write that still counts as available. It allows for an
 # election and the client's timeouts on a busy machine, but not for a name in the DNS cache.
 MAX_PAUSE_SECONDS = 15
 
 Write = namedtuple("Write", "key revision time")
-
-
-def scenario(function):
-    """Registers a scenario, which is called with a `Release` that is not installed yet."""
-    SCENARIOS[function.__name__.replace("_", "-")] = function
-    return function
 
 
 def merged(old, new):
@@ -33,8 +37,8 @@ def merged(old, new):
 class Release(Namespace):
     """The release `db` in its own namespace. Pods are identified by their ordinals."""
 
-    def __init__(self, name):
-        super().__init__(name)
+    def __init__(self, node, sandbox, name):
+        super().__init__(node, sandbox, name)
         self.values = {
             "image": {"repository": "localhost/tenure", "tag": "latest", "pullPolicy": "Never"},
             "resources": {"requests": {"cpu": "40m", "memory": "64Mi"}},
@@ -48,13 +52,18 @@ class Release(Namespace):
         # The acknowledged keys that a restore was meant to discard.
         self.discarded = set()
 
-    def helm(self, *words, stdin=""):
-        return run("helm", "--namespace", self.name, *words, stdin=stdin)
+    @functools.cached_property
+    def authority(self):
+        """The CA of this release's certificates."""
+        return Certificates(self.sandbox.path)
+
+    def helm(self, *words, input=None):
+        return run("helm", "--namespace", self.name, *words, input=input, timeout=600).stdout
 
     def with_chart(self, words, values):
         self.values = merged(self.values, values)
         text = json.dumps(self.values)
-        return self.helm(*words, "db", os.environ["CHART"], "--values=-", stdin=text)
+        return self.helm(*words, "db", CHART, "--values=-", input=text)
 
     def upgrade(self, *flags, **values):
         """Installs or upgrades the release, with `values` added to the earlier ones."""
@@ -62,7 +71,7 @@ class Release(Namespace):
 
     def apply(self, **values):
         """Does the same as a GitOps tool would."""
-        self.kubectl("apply", "--filename=-", stdin=self.with_chart(["template"], values))
+        self.kubectl("apply", "--filename=-", input=self.with_chart(["template"], values))
 
     def deploy(self, *flags, **values):
         self.upgrade(*flags, **values)
@@ -76,7 +85,7 @@ class Release(Namespace):
         self.wait_for_no_pods()
 
     def wait_for_no_pods(self):
-        wait("all pods to stop", lambda: not self.pods(), 90)
+        wait_for("all pods to stop", lambda: not self.pods(), 90)
 
     def pods(self):
         self.keep_logs()
@@ -110,12 +119,12 @@ class Release(Namespace):
         old = uids()
         # kubectl's own wait can go on after a pod was replaced by one with the same name.
         self.kubectl("delete", "--wait=false", *flags, *(f"pod/{NAME}-{at}" for at in ordinals))
-        wait("the pods to be deleted", lambda: not old & uids(), 90)
+        wait_for("the pods to be deleted", lambda: not old & uids(), 90)
 
     def lose_volumes(self, *ordinals):
         self.kubectl("delete", "--wait=false", *(f"pvc/data-{NAME}-{at}" for at in ordinals))
         self.delete(*ordinals, kill=True)
-        wait("pods with new volumes", lambda: self.pods_that(is_running) >= set(ordinals))
+        wait_for("pods with new volumes", lambda: self.pods_that(is_running) >= set(ordinals))
 
     @contextlib.contextmanager
     def down(self, ordinal):
@@ -137,19 +146,23 @@ class Release(Namespace):
         return f"--endpoints={self.scheme}://{host}:2379"
 
     def ctl(self, *words, at=None):
-        return run("etcdctl", self.endpoint(at), *self.credentials, *words)
+        return run("etcdctl", self.endpoint(at), *self.credentials, *words, timeout=600).stdout
 
     def members(self):
         return json.loads(self.ctl("member", "list", "--write-out=json"))["members"]
 
     def member_ids(self):
-        return {member.get("name"): member["ID"] for member in wait("the members", self.members)}
+        return {
+            member.get("name"): member["ID"] for member in wait_for("the members", self.members)
+        }
 
     def start_writer(self):
         """Starts another writer, with the current credentials."""
         name = f"writer-{len(self.writers)}"
         self.writers.append(name)
-        self.spawn(name, "writer", self.endpoint(), *self.credentials, f"/writes/{name}/")
+        command = ["writer", self.endpoint(), *self.credentials, f"/writes/{name}/"]
+        with open(self.logs / f"{name}.out", "w") as acknowledged:
+            self.spawn(name, *command, stdout=acknowledged)
 
     def writes(self):
         """Returns all acknowledged writes, oldest first."""
@@ -165,7 +178,7 @@ class Release(Namespace):
 
     def wait_for_writes(self):
         count = len(self.writes())
-        wait("acknowledged writes", lambda: len(self.writes()) >= count + 5)
+        wait_for("acknowledged writes", lambda: len(self.writes()) >= count + 5)
 
     def stored_keys(self, at=None):
         return set(self.ctl("get", "--prefix", "/writes/", "--print-value-only", at=at).split())
@@ -178,7 +191,7 @@ class Release(Namespace):
         start = time.time()
         yield
         times = [start, *(it.time for it in self.writes() if it.time > start), time.time()]
-        pause, since = max((later - it, it) for it, later in zip(times, times[1:]))
+        pause, since = max((later - it, it) for it, later in itertools.pairwise(times))
         assert pause < MAX_PAUSE_SECONDS, f"no writes for {pause:.0f} s from {time.ctime(since)}"
 
     def check_unavailable(self, seconds=50):
@@ -197,9 +210,11 @@ class Release(Namespace):
             revision = pod["metadata"]["labels"]["controller-revision-hash"]
             return is_ready(pod) and revision == statefulset["status"]["updateRevision"]
 
-        statefulset = wait("the StatefulSet's controller", observed)
+        statefulset = wait_for("the StatefulSet's controller", observed)
         declared = set(range(statefulset["spec"]["replicas"]))
-        wait("the rollout", lambda: self.pods_that(is_done) == declared == set(self.pods()), 300)
+        wait_for(
+            "the rollout", lambda: self.pods_that(is_done) == declared == set(self.pods()), 300
+        )
         return declared
 
     def check(self):
@@ -212,13 +227,13 @@ class Release(Namespace):
         if not self.writers:
             self.start_writer()
         declared = self.wait_for_rollout()
-        wait("the declared voters", has_declared_voters)
+        wait_for("the declared voters", has_declared_voters)
         self.wait_for_writes()
         for ordinal in declared:
             self.check_data(ordinal)
 
     def check_data(self, at=None):
         expected = {write.key for write in self.writes()} - self.discarded
-        stored = wait(f"a read from pod {at}", lambda: self.stored_keys(at))
+        stored = wait_for(f"a read from pod {at}", lambda: self.stored_keys(at))
         assert expected <= stored, f"pod {at} lacks {len(expected - stored)} acknowledged writes"
         assert not stored & self.discarded, f"pod {at} has writes that a restore has discarded"

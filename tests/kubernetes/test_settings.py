@@ -1,14 +1,20 @@
-"""Values that adapt the chart to a Kubernetes cluster. `tests/helm/run` tests wrong values."""
+"""Values that adapt the chart to a Kubernetes cluster. tests/helm tests wrong values."""
 
-import os
 import socket
 
-from kube import RESTRICTED, refused, run
-from release import NAME, scenario
+import pytest
+
+from tests.harness import programs
+from tests.harness.processes import CommandFailed, run
+from tests.kubernetes.kube import (
+    RESTRICTED,
+)
+from tests.kubernetes.release import NAME
+
+pytestmark = pytest.mark.root
 
 
-@scenario
-def quota(db):
+def test_all_pods_run_under_a_memory_quota(db):
     """Upgrades and snapshots run under a memory quota."""
     hard = {"requests.memory": "4Gi", "limits.memory": "4Gi"}
     db.create({"kind": "ResourceQuota", "metadata": {"name": "memory"}, "spec": {"hard": hard}})
@@ -17,22 +23,19 @@ def quota(db):
     db.run_cron_job("hourly")
 
 
-@scenario
-def wait_with_snapshots(db):
+def test_helm_does_not_wait_forever_for_the_snapshot_volume(db):
     """`helm install --wait` succeeds on storage that binds a claim at its first use."""
     db.deploy("--wait", "--timeout=90s", replicas=1, snapshots={"enabled": True})
 
 
-@scenario
-def ipv6(db):
+def test_the_cluster_serves_with_only_ipv6(db):
     """The names of the service and of the members have only IPv6 addresses."""
     db.deploy(service={"ipFamilies": ["IPv6"]})
     for host in (db.service, f"{NAME}-0.{db.domain}"):
         assert {family for family, *_ in socket.getaddrinfo(host, 2379)} == {socket.AF_INET6}
 
 
-@scenario
-def pod_settings(db):
+def test_pod_settings_take_effect(db):
     """The values for pods, ports, the account and ZooKeeper take effect."""
     db.kubectl("create", "priorityclass", db.name, "--value=7")
     db.kubectl("create", "serviceaccount", "existing")
@@ -69,5 +72,6 @@ def pod_settings(db):
     assert (db.claim_path(f"data-{NAME}-0") / "data").stat().st_uid == 4711
     db.kubectl("exec", f"{NAME}-0", "--container=sidecar", "--", "ls", "/extra/init", "/extra/log")
     two_puts = "\nput a 1\nput b 2\n\n\n"
-    refused("too many operations", lambda: run("etcdctl", db.endpoint(), "txn", stdin=two_puts))
-    run(os.environ["TENURE"], "zk", f"--server={db.service}:3181", "create", "/znode", "data")
+    with pytest.raises(CommandFailed, match="too many operations"):
+        run("etcdctl", db.endpoint(), "txn", input=two_puts)
+    run(programs.tenure(), "zk", f"--server={db.service}:3181", "create", "/znode", "data")

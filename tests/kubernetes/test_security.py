@@ -3,30 +3,39 @@
 import socket
 import ssl
 import time
+from functools import partial
 
-from fixtures import issue, mutual_tls, peer_tls, root_password, server_tls
-from kube import refused, run, wait
-from release import NAME, STATEFULSET, scenario
+import pytest
+
+from tests.harness.processes import CommandFailed, run
+from tests.kubernetes.credentials import issue, mutual_tls, peer_tls, root_password, server_tls
+from tests.kubernetes.kube import (
+    wait_for,
+)
+from tests.kubernetes.release import NAME, STATEFULSET
+
+pytestmark = pytest.mark.root
 
 
 def check_login_required(db):
     flags = [flag for flag in db.credentials if flag.startswith("--cacert")]
-    refused("user name is empty", lambda: run("etcdctl", db.endpoint(), *flags, "get", "key"))
+    with pytest.raises(CommandFailed, match="user name is empty"):
+        run("etcdctl", db.endpoint(), *flags, "get", "key")
 
 
 def check_peer_scheme(db, scheme):
     def schemes():
         return {url.split(":")[0] for member in db.members() for url in member["peerURLs"]}
 
-    wait(f"peer URLs with {scheme}", lambda: schemes() == {scheme})
+    wait_for(f"peer URLs with {scheme}", lambda: schemes() == {scheme})
 
 
-@scenario
-def tls(db):
+def test_operations_work_with_mutual_tls(db):
     """With mutual TLS: scaling, a lost volume, an upgrade, a snapshot, and a full restart."""
     db.deploy(tls=mutual_tls(db), snapshots={"enabled": True})
-    anonymous = ["etcdctl", db.endpoint(), f"--cacert={db.directory}/ca.crt"]
-    refused("deadline exceeded", lambda: run(*anonymous, "get", "key"))
+    anonymous = ["etcdctl", db.endpoint(), f"--cacert={db.authority.ca}"]
+    with pytest.raises(CommandFailed, match="deadline exceeded"):
+        run(*anonymous, "get", "key")
     with db.available():
         db.deploy(replicas=5)
         db.deploy(replicas=3)
@@ -38,15 +47,14 @@ def tls(db):
     db.check()
 
 
-@scenario
-def certificate_renewal(db):
+def test_certificates_are_renewed_without_a_restart(db):
     """All ports present renewed certificates, without a restart."""
 
     def presents(host, port, name):
-        context = ssl.create_default_context(cafile=db.directory / "ca.crt")
+        context = ssl.create_default_context(cafile=db.authority.ca)
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        context.load_cert_chain(db.directory / "root.crt", db.directory / "root.key")
-        expected = ssl.PEM_cert_to_DER_cert((db.directory / f"{name}.crt").read_text())
+        context.load_cert_chain(db.sandbox.path / "root.crt", db.sandbox.path / "root.key")
+        expected = ssl.PEM_cert_to_DER_cert((db.sandbox.path / f"{name}.crt").read_text())
         connection = socket.create_connection((host, port), timeout=10)
         with context.wrap_socket(connection, server_hostname=host) as stream:
             return stream.getpeercert(binary_form=True) == expected
@@ -58,13 +66,12 @@ def certificate_renewal(db):
         server_tls(db)
         for host in (f"{NAME}-{ordinal}.{db.domain}" for ordinal in before):
             for port, name in {2379: "server", 2380: "peer", 2382: "peer"}.items():
-                wait(f"the certificate of {host}:{port}", lambda: presents(host, port, name))
+                wait_for(f"the certificate of {host}:{port}", partial(presents, host, port, name))
         db.check()
     assert db.incarnations() == before
 
 
-@scenario
-def enable_peer_tls(db):
+def test_an_upgrade_enables_peer_tls(db):
     """An upgrade enables TLS between running members."""
     db.deploy()
     members = db.member_ids()
@@ -74,8 +81,7 @@ def enable_peer_tls(db):
     assert db.member_ids() == members
 
 
-@scenario
-def wrong_peer_certificate(db):
+def test_a_wrong_peer_certificate_can_be_corrected(db):
     """An upgrade to peer TLS with a certificate for another name is corrected in the secret."""
     db.deploy()
     with db.available():
@@ -87,8 +93,7 @@ def wrong_peer_certificate(db):
     check_peer_scheme(db, "https")
 
 
-@scenario
-def disable_peer_tls(db):
+def test_a_recovery_disables_peer_tls(db):
     """Disabling peer TLS stalls without an outage; a recovery from the survivors completes it."""
     db.deploy(tls=peer_tls(db))
     with db.available():
@@ -100,8 +105,7 @@ def disable_peer_tls(db):
     check_peer_scheme(db, "http")
 
 
-@scenario
-def enable_client_tls(db):
+def test_an_upgrade_enables_client_tls(db):
     """An upgrade enables TLS for clients, who need no certificate."""
     db.deploy()
     values = server_tls(db) | {"clientCertAuth": False}
@@ -111,8 +115,7 @@ def enable_client_tls(db):
     db.run_cron_job("hourly")
 
 
-@scenario
-def authentication(db):
+def test_authentication_is_required_from_the_start(db):
     """With rootPasswordSecret, no anonymous write is ever accepted, and snapshots log in."""
     db.spawn("anonymous", "writer", db.endpoint(), "/anonymous/")
     db.deploy(rootPasswordSecret=root_password(db), snapshots={"enabled": True})
@@ -121,8 +124,7 @@ def authentication(db):
     db.run_cron_job("hourly")
 
 
-@scenario
-def enable_authentication(db):
+def test_an_upgrade_enables_authentication(db):
     """An upgrade enables authentication, while a client that knows the password writes."""
     secret = root_password(db)
     db.deploy()
@@ -131,8 +133,7 @@ def enable_authentication(db):
     check_login_required(db)
 
 
-@scenario
-def manual_authentication(db):
+def test_scaling_needs_no_root_password(db):
     """Members join and leave although the chart does not know the password of root."""
     db.credentials = ["--user=root", "--password=unknown"]
     db.deploy(replicas=1)
@@ -158,11 +159,10 @@ def admits(policy, source, port):
     )
 
 
-@scenario
-def least_privilege(db):
+def test_the_chart_grants_the_least_privilege(db):
     """The Role and the NetworkPolicy allow only what is needed.
 
-    The node's network plugin does not enforce policies, so the scenario evaluates this one.
+    The node's network plugin does not enforce policies, so the case evaluates this one.
     """
 
     def open_ports(source):
@@ -191,4 +191,5 @@ def least_privilege(db):
     account = f"--as=system:serviceaccount:{db.name}:{NAME}"
     db.kubectl(account, "get", STATEFULSET)
     for command in ("get statefulset/other", "get secrets", f"annotate {STATEFULSET} a=b"):
-        refused("Forbidden", lambda: db.kubectl(account, *command.split()))
+        with pytest.raises(CommandFailed, match="Forbidden"):
+            db.kubectl(account, *command.split())

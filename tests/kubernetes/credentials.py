@@ -3,21 +3,16 @@
 import secrets
 import socket
 
-from kube import ADDRESS, run, wait
+from tests.kubernetes.kube import (
+    wait_for,
+)
+from tests.kubernetes.node import ADDRESS
 
 
 def issue(db, name, *alternative_names):
     """Writes NAME.crt and NAME.key, issued by the release's CA, and returns a secret's data."""
-    request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256".split()
-    ca, ca_key = db.directory / "ca.crt", db.directory / "ca.key"
-    if not ca.exists():
-        run(*request, "-subj", "/CN=ca", "-out", ca, "-keyout", ca_key)
-    certificate, key = db.directory / f"{name}.crt", db.directory / f"{name}.key"
-    request += ["-CA", ca, "-CAkey", ca_key, "-addext", "basicConstraints=CA:FALSE"]
-    if alternative_names:
-        request += ["-addext", f"subjectAltName={','.join(alternative_names)}"]
-    run(*request, "-subj", f"/CN={name}", "-out", certificate, "-keyout", key)
-    files = {"ca.crt": ca, "tls.crt": certificate, "tls.key": key}
+    certificate, key = db.authority.issue(name, name, alternative_names)
+    files = {"ca.crt": db.authority.ca, "tls.crt": certificate, "tls.key": key}
     return {name: file.read_text() for name, file in files.items()}
 
 
@@ -30,13 +25,13 @@ def server_tls(db):
     """Does the same for the server's secret, and makes later clients use TLS."""
     data = issue(db, "server", f"DNS:{db.service}", f"DNS:*.{db.domain}")
     db.scheme = "https"
-    db.credentials += [f"--cacert={db.directory}/ca.crt"]
+    db.credentials += [f"--cacert={db.authority.ca}"]
     return {"serverSecret": db.secret("server", data)}
 
 
 def mutual_tls(db):
     """Does the same for all secrets. Later clients have a certificate for root."""
-    db.credentials += [f"--cert={db.directory}/root.crt", f"--key={db.directory}/root.key"]
+    db.credentials += [f"--cert={db.sandbox.path}/root.crt", f"--key={db.sandbox.path}/root.key"]
     return peer_tls(db) | server_tls(db) | {"adminSecret": db.secret("admin", issue(db, "root"))}
 
 
@@ -54,28 +49,31 @@ class Bucket:
 
     def __init__(self, db):
         self.db = db
-        self.home = db.directory / "minio"
+        self.home = db.sandbox.path / "minio"
         (self.home / "data/bucket").mkdir(parents=True)
         files = issue(db, "minio", f"IP:{ADDRESS}")
         (self.home / "public.crt").write_text(files["tls.crt"])
         (self.home / "private.key").write_text(files["tls.key"])
         self.ca = files["ca.crt"]
-        with socket.create_server((ADDRESS, 0)) as free:
-            self.port = free.getsockname()[1]
+        self.port = db.sandbox.port()
         self.location = {"AWS_ENDPOINT_URL": f"https://{ADDRESS}:{self.port}", "AWS_REGION": "test"}
         self.start()
 
     def start(self):
         self.password = secrets.token_hex(16)
-        command = ["env", "MINIO_ROOT_USER=tenure", f"MINIO_ROOT_PASSWORD={self.password}"]
-        command += ["MINIO_BROWSER=off", "MINIO_UPDATE=off", "minio", "server"]
-        command += [f"--address={ADDRESS}:{self.port}", f"--certs-dir={self.home}"]
-        self.process = self.db.spawn("minio", *command, self.home / "data")
-        wait("MinIO", lambda: socket.create_connection((ADDRESS, self.port))).close()
+        env = {"MINIO_ROOT_USER": "tenure", "MINIO_ROOT_PASSWORD": self.password}
+        env |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
+        command = [
+            "minio",
+            "server",
+            f"--address={ADDRESS}:{self.port}",
+            f"--certs-dir={self.home}",
+        ]
+        self.process = self.db.spawn("minio", *command, self.home / "data", env=env)
+        wait_for("MinIO", lambda: socket.create_connection((ADDRESS, self.port))).close()
 
     def change_password(self):
-        self.process.terminate()
-        self.process.wait()
+        self.process.stop()
         self.start()
 
     def env_secret(self):
