@@ -94,9 +94,12 @@ class Member:
         lines = [line for line in response.text.splitlines() if line and line[0] != "#"]
         return {name: float(value) for name, value in (line.rsplit(" ", 1) for line in lines)}
 
-    def wait_healthy(self, seconds=600):
+    def wait_healthy(self, seconds=600, peers=()):
+        """Waits until the member serves. Fails at once if it exits, or one of `peers` does."""
+
         def is_healthy():
-            self.process.check_running()
+            for member in [self, *peers]:
+                member.process.check_running()
             self.ctl("endpoint", "health")
             return True
 
@@ -168,7 +171,7 @@ class Cluster:
 
     def wait_healthy(self):
         for member in self.members:
-            member.wait_healthy()
+            member.wait_healthy(peers=self.members)
 
     def kill(self):
         """Kills all running members at once. They keep their data."""

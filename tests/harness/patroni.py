@@ -10,6 +10,7 @@ from pathlib import Path
 import requests
 
 from tests.harness import programs
+from tests.harness.waiting import eventually
 
 
 def install_patroni():
@@ -71,5 +72,7 @@ class Patroni:
     def kill(self):
         """Kills Patroni, and then PostgreSQL, which runs in a session of its own."""
         self.process.kill()
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            os.kill(int((self.data_dir / "postmaster.pid").read_text().split()[0]), signal.SIGQUIT)
+        with contextlib.suppress(FileNotFoundError, IndexError, ProcessLookupError):
+            pid = int((self.data_dir / "postmaster.pid").read_text().split()[0])
+            os.kill(pid, signal.SIGQUIT)
+            eventually("PostgreSQL exits", lambda: not os.path.exists(f"/proc/{pid}/exe"))

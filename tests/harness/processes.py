@@ -79,6 +79,7 @@ class Process:
             self._log_offset = log.tell()
             self.popen = _popen(command, env, **{"stdout": log, "stderr": log} | options)
         self.pid = self.popen.pid
+        self._is_group_killed = False
 
     def log(self):
         """Returns the output of this process, without that of earlier processes of its name."""
@@ -99,7 +100,10 @@ class Process:
         eventually(f"{self.log_path.stem} logs {text!r}", has_text, seconds=seconds)
 
     def is_running(self):
-        return self.popen.poll() is None
+        if self.popen.poll() is None:
+            return True
+        self.kill()
+        return False
 
     def check_running(self):
         """Raises `ProcessExited` if the process has exited."""
@@ -113,7 +117,9 @@ class Process:
 
     def wait(self, seconds=None):
         """Waits for the exit, and returns the status, which is negative after a fatal signal."""
-        return self.popen.wait(seconds)
+        status = self.popen.wait(seconds)
+        self.kill()
+        return status
 
     def finish(self, seconds=None):
         """Waits for the exit, and returns the output. Raises `CommandFailed` on a failure."""
@@ -127,9 +133,10 @@ class Process:
         return self.wait(seconds)
 
     def kill(self):
-        """Kills the process and its children, unless its exit has already been observed."""
-        # Once a process has been reaped, its id may belong to an unrelated one.
-        if self.popen.returncode is None:
+        """Kills the process and its children."""
+        # This is done once, at the latest when the exit is observed: later, the id may be reused.
+        if not self._is_group_killed:
+            self._is_group_killed = True
             _kill_group(self.popen)
 
     def cpu_seconds(self):

@@ -22,6 +22,11 @@ def test_a_sandbox_leaves_no_process_or_file():
     assert not sandbox.path.exists()
 
 
+def test_the_children_of_a_finished_process_are_killed(sandbox):
+    child = sandbox.start("parent", "sh", "-c", "sleep 600 & echo $!").finish().strip()
+    eventually("the child has exited", lambda: not Path(f"/proc/{child}/exe").exists(), seconds=10)
+
+
 def test_concurrent_runs_get_different_ports(sandbox):
     ours = {sandbox.port() for _ in range(300)}
     script = """if True:
@@ -34,8 +39,10 @@ def test_concurrent_runs_get_different_ports(sandbox):
 
 
 def test_a_member_that_exits_fails_the_case_at_once(sandbox):
+    cluster = Cluster(sandbox, 2)
+    cluster.members[1].flags = ["--no-such-flag"]
     with pytest.raises(ProcessExited, match="no-such-flag"):
-        Cluster(sandbox, 1, "--no-such-flag").start()
+        cluster.start()
 
 
 def test_an_error_in_the_background_fails_the_case():
