@@ -23,8 +23,8 @@ WRITERS = 8
 ROUNDS = 25
 TTL = 5
 
-ENDPOINTS = [endpoint.split(':') for endpoint in sys.argv[1].split(',')]
-CA = os.environ.get('SUITE_CA')
+ENDPOINTS = [endpoint.split(":") for endpoint in sys.argv[1].split(",")]
+CA = os.environ.get("SUITE_CA")
 # The exceptions that indicate a lost connection. Watches and truncated responses raise those of the
 # `requests` library, not etcd3gw's own.
 CONNECTION_LOST = (ConnectionFailedError, requests.RequestException)
@@ -37,18 +37,20 @@ class Client(etcd3gw.Etcd3Client):
     """
 
     def __init__(self, first=0):
-        self.others = itertools.cycle(ENDPOINTS[first + 1:] + ENDPOINTS[:first + 1])
+        self.others = itertools.cycle(ENDPOINTS[first + 1 :] + ENDPOINTS[: first + 1])
         host, port = ENDPOINTS[first]
-        super().__init__(host, int(port), protocol='https' if CA else 'http', ca_cert=CA)
+        super().__init__(host, int(port), protocol="https" if CA else "http", ca_cert=CA)
         # Otherwise the environment variable REQUESTS_CA_BUNDLE would override `ca_cert`.
         self.session.trust_env = False
         if CA:
             self.retry(self.sign_in)
 
     def sign_in(self):
-        self.session.headers.pop('Authorization', None)
-        user = {'name': os.environ['SUITE_USER'], 'password': os.environ['SUITE_PASSWORD']}
-        self.session.headers['Authorization'] = self.post(self.get_url('auth/authenticate'), json=user)['token']
+        self.session.headers.pop("Authorization", None)
+        user = {"name": os.environ["SUITE_USER"], "password": os.environ["SUITE_PASSWORD"]}
+        self.session.headers["Authorization"] = self.post(
+            self.get_url("auth/authenticate"), json=user
+        )["token"]
 
     def retry(self, operation, *arguments, **options):
         """Repeats an operation that may fail because of a killed leader or an invalid token.
@@ -62,7 +64,10 @@ class Client(etcd3gw.Etcd3Client):
                 self.host, self.port = next(self.others)
                 time.sleep(0.01)
             except Etcd3Exception as error:
-                if not any(text in str(error.detail_text) for text in ('invalid auth token', 'auth store is old')):
+                if not any(
+                    text in str(error.detail_text)
+                    for text in ("invalid auth token", "auth store is old")
+                ):
                     raise
                 self.retry(self.sign_in)
 
@@ -78,7 +83,7 @@ class Client(etcd3gw.Etcd3Client):
             ending.start()
             try:
                 for event in events:
-                    revision = int(event['kv']['mod_revision']) + 1
+                    revision = int(event["kv"]["mod_revision"]) + 1
                     yield event
             finally:
                 ending.cancel()
@@ -90,9 +95,9 @@ def kill_leader():
 
     The restarted member may not serve requests yet.
     """
-    print('kill', flush=True)
+    print("kill", flush=True)
     answer = sys.stdin.readline()
-    assert answer == 'killed\n', answer
+    assert answer == "killed\n", answer
 
 
 def run_all(tasks):
@@ -106,18 +111,21 @@ def run_all(tasks):
 
 
 def check_keys(client):
-    client.put('keys/a', '1')
-    [(value, first)] = client.get('keys/a', metadata=True)
-    assert (value, first['key'], first['version']) == (b'1', b'keys/a', '1'), first
-    assert client.replace('keys/a', '1', '2') and not client.replace('keys/a', '1', '3')
-    assert client.create('keys/b', b'\0\xff') and not client.create('keys/b', '4')
-    assert client.get('keys/a', revision=int(first['mod_revision'])) == [b'1']
+    client.put("keys/a", "1")
+    [(value, first)] = client.get("keys/a", metadata=True)
+    assert (value, first["key"], first["version"]) == (b"1", b"keys/a", "1"), first
+    assert client.replace("keys/a", "1", "2") and not client.replace("keys/a", "1", "3")
+    assert client.create("keys/b", b"\0\xff") and not client.create("keys/b", "4")
+    assert client.get("keys/a", revision=int(first["mod_revision"])) == [b"1"]
 
-    found = client.get_prefix('keys/', sort_order='descend', sort_target='key')
-    assert [(each['key'], value) for value, each in found] == [(b'keys/b', b'\0\xff'), (b'keys/a', b'2')], found
-    assert client.delete('keys/a') and not client.delete('keys/a')
-    assert client.delete_prefix('keys/')
-    assert client.get('keys/b') == []
+    found = client.get_prefix("keys/", sort_order="descend", sort_target="key")
+    assert [(each["key"], value) for value, each in found] == [
+        (b"keys/b", b"\0\xff"),
+        (b"keys/a", b"2"),
+    ], found
+    assert client.delete("keys/a") and not client.delete("keys/a")
+    assert client.delete_prefix("keys/")
+    assert client.get("keys/b") == []
 
 
 def check_watches(client):
@@ -125,8 +133,8 @@ def check_watches(client):
 
     One watcher starts at each member. Returns the number of changes.
     """
-    client.put('start', '')
-    revision = int(client.get('start', metadata=True)[0][1]['mod_revision'])
+    client.put("start", "")
+    revision = int(client.get("start", metadata=True)[0][1]["mod_revision"])
     written = [0] * WRITERS
     killed = threading.Event()
 
@@ -140,7 +148,7 @@ def check_watches(client):
         while after < ROUNDS:
             # `create` is conditional, so a retry changes nothing if an earlier attempt was executed
             # but its response was lost.
-            client.retry(client.create, f'watch/{writer}/{written[writer]}', '')
+            client.retry(client.create, f"watch/{writer}/{written[writer]}", "")
             written[writer] += 1
             if writer == 0 and written[0] == ROUNDS:
                 threading.Thread(target=kill).start()
@@ -149,20 +157,22 @@ def check_watches(client):
     def watch(member):
         seen = [0] * WRITERS
         last = revision
-        for event in Client(member).events_of('watch/', revision + 1):
-            now = int(event['kv']['mod_revision'])
-            assert now > last, f'revision {now} after {last}'
+        for event in Client(member).events_of("watch/", revision + 1):
+            now = int(event["kv"]["mod_revision"])
+            assert now > last, f"revision {now} after {last}"
             last = now
-            _, writer, *number = event['kv']['key'].decode().split('/')
-            if writer == 'end':
+            _, writer, *number = event["kv"]["key"].decode().split("/")
+            if writer == "end":
                 break
-            assert number == [str(seen[int(writer)])], f'{event} came when {seen[int(writer)]} was due'
+            assert number == [str(seen[int(writer)])], (
+                f"{event} came when {seen[int(writer)]} was due"
+            )
             seen[int(writer)] += 1
-        assert seen == written, f'seen: {seen}, written: {written}'
+        assert seen == written, f"seen: {seen}, written: {written}"
 
     def write_all():
         run_all([(write, writer) for writer in range(WRITERS)])
-        client.retry(client.create, 'watch/end', '')
+        client.retry(client.create, "watch/end", "")
 
     run_all([(write_all,), *((watch, member) for member in range(len(ENDPOINTS)))])
     return sum(written)
@@ -176,9 +186,9 @@ def check_leases(client):
     """
     kept = client.lease(TTL)
     began = time.monotonic()
-    client.put('lease/kept', '', kept)
-    client.put('lease/left', '', client.lease(TTL))
-    revision = int(client.get('lease/left', metadata=True)[0][1]['mod_revision'])
+    client.put("lease/kept", "", kept)
+    client.put("lease/left", "", client.lease(TTL))
+    revision = int(client.get("lease/left", metadata=True)[0][1]["mod_revision"])
     ended, at_rest = threading.Event(), threading.Event()
 
     def renew():
@@ -186,23 +196,23 @@ def check_leases(client):
         lease = etcd3gw.Lease(kept.id, renewer)
         try:
             while not ended.wait(TTL / 3):
-                assert renewer.retry(lease.refresh) > 0, 'a lease that was kept alive has ended'
+                assert renewer.retry(lease.refresh) > 0, "a lease that was kept alive has ended"
         finally:
             at_rest.set()
 
     def watch():
-        events = client.events_of('lease/', revision + 1)
+        events = client.events_of("lease/", revision + 1)
         kill_leader()
         event = next(events)
-        assert (event['type'], event['kv']['key']) == ('DELETE', b'lease/left'), event
-        assert time.monotonic() - began >= TTL, f'a lease ended after {time.monotonic() - began} s'
-        assert client.retry(kept.ttl) > 0 and client.retry(kept.keys) == [b'lease/kept']
+        assert (event["type"], event["kv"]["key"]) == ("DELETE", b"lease/left"), event
+        assert time.monotonic() - began >= TTL, f"a lease ended after {time.monotonic() - began} s"
+        assert client.retry(kept.ttl) > 0 and client.retry(kept.keys) == [b"lease/kept"]
         ended.set()
         # Wait until the renewals have stopped: a renewal of the revoked lease would fail.
         at_rest.wait()
         client.retry(kept.revoke)
         event = next(events)
-        assert (event['type'], event['kv']['key']) == ('DELETE', b'lease/kept'), event
+        assert (event["type"], event["kv"]["key"]) == ("DELETE", b"lease/kept"), event
         events.close()
 
     run_all([(renew,), (watch,)])
@@ -224,7 +234,9 @@ def acquire(client, lock):
             continue
         for _, held in client.retry(client.get, lock.key, metadata=True):
             try:
-                client.retry(client.watch_once, lock.key, 1, start_revision=int(held['mod_revision']) + 1)
+                client.retry(
+                    client.watch_once, lock.key, 1, start_revision=int(held["mod_revision"]) + 1
+                )
             except WatchTimedOut:
                 pass
 
@@ -240,15 +252,15 @@ def check_lock():
         nonlocal holders, turns
         client = Client(contender)
         for each in range(2 * ROUNDS):
-            lock = client.lock('lock', ttl=60)
+            lock = client.lock("lock", ttl=60)
             acquire(client, lock)
             holders += 1
-            assert holders == 1, 'two hold the lock'
+            assert holders == 1, "two hold the lock"
             assert client.retry(lock.is_acquired)
             turns += 1
             if contender == 0 and each == ROUNDS:
                 kill_leader()
-            assert holders == 1, 'two hold the lock'
+            assert holders == 1, "two hold the lock"
             holders -= 1
             client.retry(lock.release)
 
@@ -263,6 +275,7 @@ def check_expiry(client):
     The events are its expiry, a restart of all members, and a change of the user's roles. In this
     mode, each call of kill_leader triggers the next one.
     """
+
     def renew():
         renewer = Client()
         while True:
@@ -273,29 +286,32 @@ def check_expiry(client):
             time.sleep(1)
 
     lease = client.lease(TTL)
-    client.put('expiry/leased', '', lease)
-    revision = int(client.get('expiry/leased', metadata=True)[0][1]['mod_revision'])
+    client.put("expiry/leased", "", lease)
+    revision = int(client.get("expiry/leased", metadata=True)[0][1]["mod_revision"])
     threading.Thread(target=renew, daemon=True).start()
-    events = client.events_of('expiry/', revision + 1)
-    for key in (b'expiry/0', b'expiry/1', b'expiry/2'):
+    events = client.events_of("expiry/", revision + 1)
+    for key in (b"expiry/0", b"expiry/1", b"expiry/2"):
         kill_leader()
-        client.retry(client.create, key, '')
-        assert next(events)['kv']['key'] == key
+        client.retry(client.create, key, "")
+        assert next(events)["kv"]["key"] == key
     time.sleep(TTL + 1)
-    assert client.retry(client.get, 'expiry/leased'), 'a lease that was kept alive has ended'
-    print('a watch and a lease through expiry, restarts and a new role: passed', flush=True)
+    assert client.retry(client.get, "expiry/leased"), "a lease that was kept alive has ended"
+    print("a watch and a lease through expiry, restarts and a new role: passed", flush=True)
     os._exit(0)
 
 
 def main():
     client = Client()
-    if 'SUITE_EXPIRY' in os.environ:
+    if "SUITE_EXPIRY" in os.environ:
         check_expiry(client)
     check_keys(client)
     changes = check_watches(client)
     check_leases(client)
     turns = check_lock()
-    print(f'keys, {changes} changes seen by {len(ENDPOINTS)} watchers, leases, a lock held {turns} times: passed')
+    print(
+        f"keys, {changes} changes seen by {len(ENDPOINTS)} watchers, leases, "
+        f"a lock held {turns} times: passed"
+    )
 
 
 try:
