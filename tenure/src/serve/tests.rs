@@ -1,5 +1,5 @@
-//! Checks the parser against tables of command lines and configuration files. tests/clients/flags
-//! runs the same command lines with etcd 3.7.3.
+//! Checks the parser against tables of command lines and configuration files.
+//! tests/etcd/test_flags.py runs the same command lines with etcd 3.7.3.
 
 use std::ffi::OsString;
 
