@@ -1,5 +1,5 @@
 // Pkits compares Tenure's certificate verifier with Go's on NIST's Public Key Interoperability Test
-// Suite. tests/clients/pkits runs it.
+// Suite. tests/etcd/test_certificates.py runs it.
 //
 // Usage: pkits CERTS_DIRECTORY VERIFY_PROGRAM. Temporary files are written to the working
 // directory.

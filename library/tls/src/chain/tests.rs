@@ -1,5 +1,5 @@
-//! Tests of accepted and rejected chains. `tests/clients/certificates` compares many more with
-//! etcd.
+//! Tests of accepted and rejected chains. `tests/etcd/test_certificates.py` compares many more
+//! with etcd.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose,
