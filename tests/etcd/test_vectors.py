@@ -1,0 +1,18 @@
+"""The responses of etcd that the tests of server/store expect."""
+
+import pytest
+
+from tests.harness import programs
+from tests.harness.processes import ROOT, run
+
+VECTORS = sorted((ROOT / "server/store/tests/vectors").iterdir())
+
+
+@pytest.mark.control
+@pytest.mark.parametrize("vector", VECTORS, ids=lambda path: path.name)
+def test_etcd_still_gives_the_recorded_responses(sandbox, vector):
+    """Replaying a test vector of the store at etcd reproduces the file."""
+    replayed = sandbox.path / "replayed"
+    record = programs.go("tests", "./etcd/record")
+    run(record, "-etcd", programs.etcd(), "-replay", vector, "-out", replayed)
+    run("diff", vector, replayed)
