@@ -1,4 +1,4 @@
-//! A member that has lost its leader sends its clients away. `CUT_OFF=1 tests/clients/suites` shows
+//! A member that has lost its leader sends its clients away. `tests/clients/test_cut_off.py` shows
 //! what stock clients make of that.
 
 use std::time::Duration;

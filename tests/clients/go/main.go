@@ -1,5 +1,5 @@
 // This program tests etcd's Go client, go.etcd.io/etcd/client/v3 with its concurrency package,
-// against a cluster whose leader is killed repeatedly. tests/clients/suites runs it.
+// against a cluster whose leader is killed repeatedly. tests/clients/driver.py runs it.
 package main
 
 import (
@@ -88,7 +88,7 @@ func expect(holds bool, format string, arguments ...any) {
 	}
 }
 
-// killLeader has tests/clients/suites kill and restart the leader, and waits until that is done.
+// killLeader has the driver kill and restart the leader, and waits until that is done.
 // The restarted member may not serve requests yet.
 func killLeader() {
 	fmt.Println("kill")

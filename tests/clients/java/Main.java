@@ -1,5 +1,5 @@
 // Tests jetcd, etcd's Java client, against a cluster whose leader is killed repeatedly.
-// tests/clients/suites runs this program.
+// tests/clients/driver.py runs this program.
 //
 // jetcd uses etcd's Lock and Election services, so the waiting is done in the server.
 
@@ -113,7 +113,7 @@ public class Main {
     }
 
     /**
-     * Has tests/clients/suites kill and restart the leader, and waits until that is done. The
+     * Has the driver kill and restart the leader, and waits until that is done. The
      * restarted member may not serve requests yet.
      */
     static void killLeader() throws IOException {

@@ -1,5 +1,5 @@
 // Tests etcd3, a JavaScript client of etcd, against a cluster whose leader is killed repeatedly.
-// tests/clients/suites runs this program.
+// tests/clients/driver.py runs this program.
 
 import assert from 'node:assert/strict';
 import { EventEmitter, on, once } from 'node:events';
@@ -31,7 +31,7 @@ const connect = (hosts) =>
   });
 const client = connect(endpoints);
 
-// Has tests/clients/suites kill and restart the leader, and waits until that is done. The restarted
+// Has the driver kill and restart the leader, and waits until that is done. The restarted
 // member may not serve requests yet.
 async function killLeader() {
   console.log('kill');

@@ -91,7 +91,7 @@ class Client(etcd3gw.Etcd3Client):
 
 
 def kill_leader():
-    """Has tests/clients/suites kill and restart the leader, and waits until that is done.
+    """Has the driver kill and restart the leader, and waits until that is done.
 
     The restarted member may not serve requests yet.
     """

@@ -46,7 +46,7 @@ def connect(*endpoints, policy="round_robin"):
 
 
 async def kill_leader():
-    """Has tests/clients/suites kill and restart the leader, and waits until that is done.
+    """Has the driver kill and restart the leader, and waits until that is done.
 
     The restarted member may not serve requests yet.
     """

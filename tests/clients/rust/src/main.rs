@@ -1,5 +1,5 @@
 //! Tests the crate `etcd-client` against a cluster whose leader is killed repeatedly.
-//! `tests/clients/suites` runs this program.
+//! `tests/clients/driver.py` runs this program.
 //!
 //! The crate uses etcd's Lock and Election services, so the waiting is done in the server. It
 //! leaves two tasks to its users, which this program implements: resuming a watch after an error,
@@ -27,13 +27,13 @@ const ROUNDS: usize = 50;
 /// The TTL of leases, in seconds.
 const TTL: i64 = 5;
 
-/// A handle to the script `tests/clients/suites`, which kills the leader on request. Requests are
-/// written to standard output, and the script's confirmations are read from standard input.
+/// A handle to `tests/clients/driver.py`, which kills the leader on request. Requests are
+/// written to standard output, and the driver's confirmations are read from standard input.
 #[derive(Clone)]
 struct Killer(Rc<Mutex<Lines<BufReader<Stdin>>>>);
 
 impl Killer {
-    /// Has the script kill and restart the leader, and waits until that is done. The restarted
+    /// Has the driver kill and restart the leader, and waits until that is done. The restarted
     /// member may not serve requests yet.
     async fn kill_leader(&self) {
         println!("kill");
