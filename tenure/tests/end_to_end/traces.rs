@@ -1,4 +1,4 @@
-//! The export of traces. `tests/traces/run` tests it with kube-apiserver and a real collector.
+//! The export of traces. `tests/traces` tests it with kube-apiserver and a real collector.
 
 use std::net::SocketAddr;
 
