@@ -5,13 +5,62 @@ The tests use it to send requests that client libraries would correct or reject.
 
 import socket
 import struct
+from collections import namedtuple
 
-CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_ACL, SET_ACL, GET_CHILDREN, SYNC = range(1, 10)
-PING, GET_CHILDREN2, CHECK, MULTI, CREATE2, RECONFIG, CHECK_WATCHES, REMOVE_WATCHES, CREATE_CONTAINER = range(11, 20)
-CREATE_TTL, MULTI_READ, CLOSE = 21, 22, -11
-AUTH, SET_WATCHES, SASL, GET_EPHEMERALS, COUNT, SET_WATCHES2, ADD_WATCH, WHO_AM_I = range(100, 108)
-OPEN = [(31, "world", "anyone")]
+# Opcodes.
+CLOSE = -11
+CREATE = 1
+DELETE = 2
+EXISTS = 3
+GET_DATA = 4
+SET_DATA = 5
+GET_ACL = 6
+SET_ACL = 7
+GET_CHILDREN = 8
+SYNC = 9
+PING = 11
+GET_CHILDREN2 = 12
+CHECK = 13
+MULTI = 14
+CREATE2 = 15
+RECONFIG = 16
+CHECK_WATCHES = 17
+REMOVE_WATCHES = 18
+CREATE_CONTAINER = 19
+CREATE_TTL = 21
+MULTI_READ = 22
+AUTH = 100
+SET_WATCHES = 101
+SASL = 102
+GET_EPHEMERALS = 103
+COUNT = 104
+SET_WATCHES2 = 105
+ADD_WATCH = 106
+WHO_AM_I = 107
+
+# The modes of a create.
+PERSISTENT = 0
+EPHEMERAL = 1
+SEQUENTIAL = 2
+EPHEMERAL_SEQUENTIAL = 3
+CONTAINER = 4
+WITH_TTL = 5
+SEQUENTIAL_WITH_TTL = 6
+
+# Error codes.
+MARSHALLING_ERROR = -5
+NO_NODE = -101
+NO_AUTH = -102
+
+# An entry of an ACL has the permissions, a scheme and an id.
+ALL = 31
+OPEN = [(ALL, "world", "anyone")]
+CREATOR_ONLY = [(ALL, "auth", "")]
+
 STAT = "czxid mzxid ctime mtime version cversion aversion owner length children pzxid".split()
+
+# A response or, with the opcode "event", the notification of a watch.
+Frame = namedtuple("Frame", "opcode zxid error body")
 
 
 class Long(int):
@@ -58,24 +107,50 @@ class Reader:
         return [element() for _ in range(self.take("i"))]
 
     def stat(self):
-        return dict(zip(STAT, self.take("qqqqiiiqiiq")))
+        return dict(zip(STAT, self.take("qqqqiiiqiiq"), strict=True))
+
+    def number(self):
+        return self.take("i")
+
+    def names(self):
+        return sorted(self.list(self.buffer))
+
+    def acl(self):
+        return sorted(self.list(lambda: (self.number(), self.buffer(), self.buffer())))
+
+    def identities(self):
+        return sorted(self.list(lambda: (self.buffer(), self.buffer())))
+
+    def multi_results(self):
+        results = []
+        while True:
+            opcode, is_done, error = self.take("i?i")
+            if is_done:
+                return results
+            results.append([opcode, error, self.number() if opcode == -1 else self.result(opcode)])
 
     def result(self, opcode):
         """Decodes the body of a response. Sorts the lists that ZooKeeper takes from hash sets."""
         if opcode in (MULTI, MULTI_READ):
-            results = []
-            while not (header := self.take("i?i"))[1]:
-                results.append([header[0], header[2], self.take("i") if header[0] == -1 else self.result(header[0])])
-            return results
-        names = lambda: sorted(self.list(self.buffer))
-        acl = lambda: sorted(self.list(lambda: (self.take("i"), self.buffer(), self.buffer())))
-        number, with_stat = lambda: self.take("i"), [self.buffer, self.stat]
+            return self.multi_results()
         parts = {
-            CREATE: [self.buffer], CREATE2: with_stat, CREATE_CONTAINER: with_stat, CREATE_TTL: with_stat, GET_DATA: with_stat,
-            EXISTS: [self.stat], SET_DATA: [self.stat], SET_ACL: [self.stat], GET_ACL: [acl, self.stat], SYNC: [self.buffer],
-            GET_CHILDREN: [names], GET_CHILDREN2: [names, self.stat], GET_EPHEMERALS: [names], COUNT: [number], ADD_WATCH: [number],
-            WHO_AM_I: [lambda: sorted(self.list(lambda: (self.buffer(), self.buffer())))],
-        }  # fmt: skip
+            CREATE: [self.buffer],
+            CREATE2: [self.buffer, self.stat],
+            CREATE_CONTAINER: [self.buffer, self.stat],
+            CREATE_TTL: [self.buffer, self.stat],
+            GET_DATA: [self.buffer, self.stat],
+            EXISTS: [self.stat],
+            SET_DATA: [self.stat],
+            SET_ACL: [self.stat],
+            GET_ACL: [self.acl, self.stat],
+            SYNC: [self.buffer],
+            GET_CHILDREN: [self.names],
+            GET_CHILDREN2: [self.names, self.stat],
+            GET_EPHEMERALS: [self.names],
+            COUNT: [self.number],
+            ADD_WATCH: [self.number],
+            WHO_AM_I: [self.identities],
+        }
         return [part() for part in parts.get(opcode, [])]
 
 
@@ -88,7 +163,9 @@ class Session:
             self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.input, self.opcodes, self.xid = self.socket.makefile("rb"), {-2: PING}, 0
         session, password = (resumes.id, resumes.password) if resumes else (0, bytes(16))
-        self.socket.sendall(encode(encode(0, Long(last_zxid), timeout_ms, Long(session), password, False)))
+        self.socket.sendall(
+            encode(encode(0, Long(last_zxid), timeout_ms, Long(session), password, False))
+        )
         reader = self.frame()
         (_, self.timeout_ms, self.id), self.password = reader.take("iiq"), reader.buffer()
 
@@ -107,7 +184,7 @@ class Session:
         self.socket.sendall(b"".join(frames))
 
     def receive(self):
-        """Returns the next frame as (opcode or "event", zxid, error code, body)."""
+        """Returns the next `Frame`."""
         reader = self.frame()
         xid, zxid, error = reader.take("iqi")
         if xid == -1:
@@ -116,20 +193,28 @@ class Session:
             opcode = self.opcodes[xid]
             body = [] if error else reader.result(opcode)
         assert reader.at == len(reader.data), f"the response to {opcode} is too long: {reader.data}"
-        return opcode, zxid, error, body
+        return Frame(opcode, zxid, error, body)
 
     def exchange(self, *requests):
         """Sends requests, and returns all frames up to the response to the last one."""
         self.send(*requests)
         frames = []
-        while sum(frame[0] != "event" for frame in frames) < len(requests):
+        while sum(frame.opcode != "event" for frame in frames) < len(requests):
             frames.append(self.receive())
         return frames
 
     def call(self, *request):
-        *_, error, body = self.exchange(request)[-1]
-        assert error == 0, f"{request}: {error}"
-        return body
+        """Sends a request, which must succeed, and returns the body of the response."""
+        response = self.exchange(request)[-1]
+        assert response.error == 0, f"error {response.error}: {request!r:.200}"
+        return response.body
+
+    def error_of(self, *request):
+        """Sends a request, and returns the error code of the response."""
+        return self.exchange(request)[-1].error
+
+    def create(self, path, data=b"", acl=OPEN, mode=PERSISTENT):
+        self.call(CREATE, path, data, acl, mode)
 
     def disconnect(self):
         self.input.close()
