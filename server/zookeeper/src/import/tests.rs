@@ -1,5 +1,5 @@
-//! Tests of which sets of files can be imported. `tests/zookeeper/run` has the same cases with the
-//! files of real servers.
+//! Tests of which sets of files can be imported. `tests/zookeeper/test_import.py` has the same
+//! cases with the files of real servers.
 
 use tempfile::TempDir;
 
