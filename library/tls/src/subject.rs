@@ -106,7 +106,7 @@ fn lossy_utf8(mut bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    /// `tests/zookeeper/run subjects` compares such subjects with a real ZooKeeper.
+    /// `tests/zookeeper/test_certificates.py` compares such subjects with a real ZooKeeper.
     #[test]
     fn strings_of_every_type_are_written_as_by_java() {
         let der =
