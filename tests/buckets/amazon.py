@@ -10,19 +10,19 @@ import contextlib
 import hashlib
 import http.client
 import json
+import ssl
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 
-from world import REGION, STORE, shell, trust
+from tests.buckets.network import STORE
+from tests.buckets.store import REGION
+from tests.harness.processes import output, run
 
+PLAIN_ENDPOINT = "http://store.test"
+ROLE = "arn:aws:iam::123456789012:role/backup"
 TOKEN = "token-of-the-test"
 INSTANCE_ROLES = "/latest/meta-data/iam/security-credentials/"
-# The credentials to hand out, in the format of STS.
-issued = {}
-# The host, path and body of the relayed requests.
-relayed = []
 
 
 def encode(data):
@@ -33,18 +33,34 @@ def encode(data):
 WEB_ROLE = "arn:minio:iam:::role/" + encode(hashlib.sha1(b"tenure").digest())
 
 
-def start():
-    shell("openssl genrsa -out openid.key 2048")
-    claims = {"sub": "pod", "aud": "tenure", "exp": int(time.time()) + 7200}
-    signed = ".".join(
-        encode(json.dumps(it).encode()) for it in [{"alg": "RS256", "kid": "1"}, claims]
-    )
-    signature = shell("openssl dgst -sha256 -sign openid.key", input=signed.encode())
-    Path("web-token").write_text(f"{signed}.{encode(signature)}")
-    Path("pod-token").write_text(TOKEN)
-    threading.Thread(
-        target=ThreadingHTTPServer(("", 80), Handler).serve_forever, daemon=True
-    ).start()
+class Amazon(ThreadingHTTPServer):
+    """The running server. `ca` is the file with MinIO's CA."""
+
+    def __init__(self, sandbox, ca):
+        super().__init__(("", 80), Handler)
+        self.ca = ca
+        # The credentials to hand out, in the format of STS.
+        self.issued = {}
+        # The host, path and body of the relayed requests.
+        self.relayed = []
+        self.openid_key = sandbox.path / "openid.key"
+        run("openssl", "genrsa", "-out", self.openid_key, 2048)
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+        sandbox.callback(self.server_close)
+        sandbox.callback(self.shutdown)
+
+    def web_token(self):
+        """Returns a token of the OpenID provider."""
+        header = {"alg": "RS256", "kid": "1"}
+        claims = {"sub": "pod", "aud": "tenure", "exp": int(time.time()) + 7200}
+        signed = ".".join(encode(json.dumps(it).encode()) for it in (header, claims))
+        sign = ["openssl", "dgst", "-sha256", "-sign", self.openid_key]
+        return f"{signed}.{encode(run(*sign, input=signed.encode(), text=False).stdout)}"
+
+    def public_key(self):
+        text = output("openssl", "rsa", "-in", self.openid_key, "-noout", "-modulus")
+        modulus = bytes.fromhex(text.removeprefix("Modulus="))
+        return {"kty": "RSA", "kid": "1", "e": "AQAB", "n": encode(modulus)}
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -57,13 +73,12 @@ class Handler(BaseHTTPRequestHandler):
 
     def route(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        issued = self.server.issued
         local = {**issued, "Token": issued.get("SessionToken"), "Code": "Success"}
         if self.path == "/openid":
             self.reply(200, {"jwks_uri": f"http://{STORE}/jwks"})
         elif self.path == "/jwks":
-            modulus = shell("openssl rsa -in openid.key -noout -modulus").decode().split("=")[1]
-            key = {"kty": "RSA", "kid": "1", "e": "AQAB", "n": encode(bytes.fromhex(modulus))}
-            self.reply(200, {"keys": [key]})
+            self.reply(200, {"keys": [self.server.public_key()]})
         elif self.path == "/latest/api/token":
             self.reply(200, TOKEN.encode(), [("x-aws-ec2-metadata-token-ttl-seconds", "21600")])
         elif self.path.startswith(INSTANCE_ROLES):
@@ -90,8 +105,9 @@ class Handler(BaseHTTPRequestHandler):
         has_checksum = "content-md5" in signature or "x-amz-checksum-" in signature
         if self.command == "PUT" and self.path.startswith("/locked/") and not has_checksum:
             return self.refuse(400, "InvalidRequest")
-        relayed.append(f"{self.headers['Host']}{self.path} {body[:500]}")
-        minio = http.client.HTTPSConnection(STORE, context=trust())
+        self.server.relayed.append(f"{self.headers['Host']}{self.path} {body[:500]}")
+        context = ssl.create_default_context(cafile=self.server.ca)
+        minio = http.client.HTTPSConnection(STORE, context=context)
         minio.request(self.command, self.path, body, dict(self.headers))
         response = minio.getresponse()
         framing = ["Content-Length", "Transfer-Encoding"]

@@ -1,129 +1,132 @@
-"""The network and the servers of cases.py. They end with the PID namespace that `run` creates."""
+"""The servers of this suite, and a machine on which the AWS CLI and Tenure use them."""
 
+import contextlib
+import json
 import os
-import shlex
-import ssl
-import subprocess
-import time
-import urllib.request
-from pathlib import Path
 
-WORK = Path.cwd()
-REGION = "eu-central-1"
-STORE = "10.1.0.1"
-SILENT = "10.1.0.2"
-KEYS = {"AWS_ACCESS_KEY_ID": "first", "AWS_SECRET_ACCESS_KEY": "first-secret"}
-# The domains below which MinIO takes the first label as a bucket. Amazon's resolve to it too.
-DOMAINS = [
-    "store.test",
-    f"s3.{REGION}.amazonaws.com",
-    f"s3.dualstack.{REGION}.amazonaws.com",
-    f"s3-fips.{REGION}.amazonaws.com",
-    "s3-accelerate.amazonaws.com",
-    "s3.cn-north-1.amazonaws.com.cn",
-]
+from tests.buckets.amazon import ROLE, Amazon
+from tests.buckets.network import Network
+from tests.buckets.store import KEYS, REGION, Store
+from tests.harness import programs
+from tests.harness.cluster import Cluster
+from tests.harness.processes import run
+
+UPLOADED = "has uploaded a snapshot"
+BACKUP_FLAGS = ["--backup-unencrypted", "--backup-interval=200ms"]
 
 
-def shell(script, **options):
-    done = subprocess.run(["sh", "-ec", script], capture_output=True, **options)
-    assert done.returncode == 0, f"{script}: {done.stderr.decode()}"
-    return done.stdout
+class World:
+    """The private network and its servers, with the buckets `backups`, `with.dot` and `locked`."""
+
+    def __init__(self, sandbox):
+        # Nothing can be installed once the network exists.
+        programs.tenure()
+        programs.debian("openssl")
+        self.cli_directory = programs.conda("awscli=2.36.47")
+        self.store = Store(sandbox)
+
+        self.network = Network(sandbox)
+        self.amazon = Amazon(sandbox, self.store.ca)
+        self.store.start(KEYS)
+        administrator = Machine(sandbox, self)
+        self._create_buckets(administrator)
+        self._issue_credentials(administrator)
+
+    @contextlib.contextmanager
+    def expecting(self, text):
+        """Asserts that a DNS query or a relayed request during the block contains the text."""
+        self.amazon.relayed.clear()
+        offset = len(self.network.name_server.log())
+        yield
+        seen = self.network.name_server.log()[offset:] + "\n".join(self.amazon.relayed)
+        assert text in seen, f"{text!r} was not sent:\n{seen}"
+
+    def _create_buckets(self, machine):
+        lock = "ObjectLockEnabled=Enabled,Rule={DefaultRetention={Mode=COMPLIANCE,Days=1}}"
+        s3api = ["aws", "s3api"]
+        machine.run("aws", "s3", "mb", "s3://backups")
+        machine.run("aws", "s3", "mb", "s3://with.dot")
+        machine.run(*s3api, "create-bucket", "--bucket=locked", "--object-lock-enabled-for-bucket")
+        options = ["--bucket=locked", "--object-lock-configuration", lock]
+        machine.run(*s3api, "put-object-lock-configuration", *options)
+
+    def _issue_credentials(self, machine):
+        command = ["aws", "sts", "assume-role", f"--role-arn={ROLE}", "--role-session-name=test"]
+        issued = json.loads(machine.run(*command).stdout)["Credentials"]
+        self.amazon.issued = issued | {"Expiration": issued["Expiration"].replace("+00:00", "Z")}
 
 
-def spawn(name, command, **options):
-    with open(f"{name}.log", "a") as log:
-        return subprocess.Popen(shlex.split(command), stdout=log, stderr=log, **options)
+class Machine:
+    """The variables and the files in ~/.aws that the AWS CLI and Tenure both get."""
 
-
-def eventually(condition, seconds=60):
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            return condition()
-        except (AssertionError, OSError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.5)
-
-
-def start_network():
-    """Creates the store's addresses, two that drop packets, and a namespace behind a slow link."""
-    use_name_servers(STORE)
-    Path("hosts").write_text(f"{STORE} hidden.test\n")
-    Path("proxy.conf").write_text(f"Listen {STORE}\nPort 3128\nBasicAuth user secret\n")
-    shell(f"""
-        mount --bind resolv.conf /etc/resolv.conf
-        ip link set lo up
-        ip address add 169.254.169.254 dev lo
-        ip address add 169.254.170.2 dev lo
-        touch far
-        unshare --net=far ip link set lo up
-        ip link add near0 type veth peer name far0 netns {WORK}/far
-        ip address add {STORE}/24 dev near0
-        ip address add 2001:db8::1/64 dev near0 nodad
-        ip link set near0 up
-        nsenter --net=far ip address add 10.1.0.3/24 dev far0
-        nsenter --net=far ip link set far0 up
-        ip neighbour add {SILENT} lladdr 02:00:00:00:00:01 dev near0
-        ip neighbour add 2001:db8::2 lladdr 02:00:00:00:00:01 dev near0
-        ip address add 10.2.0.1 dev lo
-        ip route replace local 10.2.0.1 dev lo src {STORE} table local
-        tc qdisc add dev near0 root tbf rate 400kbit burst 8k latency 500ms
-        nsenter --net=far tc qdisc add dev far0 root tbf rate 400kbit burst 8k latency 500ms
-    """)
-    spawn(
-        "dns",
-        "dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --no-hosts --log-queries --local=/#/"
-        f" --address=/store.test/amazonaws.com/amazonaws.com.cn/{STORE}"
-        f" --host-record=dual.test,{STORE},2001:db8::2"
-        f" --host-record=twice.test,{SILENT} --host-record=twice.test,10.2.0.1",
-    )
-    # Only the proxy can resolve hidden.test.
-    spawn("proxy", "unshare -m sh -c 'mount --bind hosts /etc/hosts && tinyproxy -d -c proxy.conf'")
-
-
-def use_name_servers(*addresses):
-    Path("resolv.conf").write_text("".join(f"nameserver {it}\n" for it in addresses))
-
-
-class Minio:
-    """MinIO on port 443. Each start has a new CA, which replaces the file ca.crt."""
-
-    process = None
-
-    def restart(self, keys):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-        hosts = ["hidden.test", "dual.test", "twice.test", f"sts.{REGION}.amazonaws.com"]
-        hosts += DOMAINS + [f"*.{domain}" for domain in DOMAINS]
-        names = ",".join([f"IP:{STORE}", "IP:2001:db8::1"] + [f"DNS:{host}" for host in hosts])
-        new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1"
-        shell(f"""
-            mkdir -p certs
-            {new} -subj /CN=ca -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign
-            {new} -subj /CN=store -keyout certs/private.key -out certs/public.crt -CA ca.crt \
-                -CAkey ca.key -addext basicConstraints=CA:FALSE -addext 'subjectAltName={names}'
-        """)
-        variables = {
-            "PATH": os.environ["PATH"],
-            "HOME": WORK,
-            "MINIO_ROOT_USER": keys["AWS_ACCESS_KEY_ID"],
-            "MINIO_ROOT_PASSWORD": keys["AWS_SECRET_ACCESS_KEY"],
-            "MINIO_DOMAIN": ",".join(DOMAINS),
-            "MINIO_BROWSER": "off",
-            "MINIO_UPDATE": "off",
-            "MINIO_IDENTITY_OPENID_CONFIG_URL": f"http://{STORE}/openid",
-            "MINIO_IDENTITY_OPENID_CLIENT_ID": "tenure",
-            "MINIO_IDENTITY_OPENID_ROLE_POLICY": "readwrite",
+    def __init__(self, sandbox, world):
+        self.sandbox = sandbox
+        self.world = world
+        self.bucket = "backups"
+        # A prefix for all commands.
+        self.launcher = []
+        self.variables = KEYS | {
+            "PATH": f"{world.cli_directory}:{os.environ['PATH']}",
+            "HOME": sandbox.path,
+            "AWS_REGION": REGION,
+            "AWS_ENDPOINT_URL": "https://store.test",
+            "AWS_CA_BUNDLE": world.store.ca,
+            # Otherwise the instance's credentials would hide the failure of another source.
+            "AWS_EC2_METADATA_DISABLED": "true",
         }
-        command = "minio server data --address :443 --certs-dir certs"
-        self.process = spawn("minio", command, env=variables)
-        health = f"https://{STORE}/minio/health/cluster"
-        direct = urllib.request.ProxyHandler({})
-        opener = urllib.request.build_opener(direct, urllib.request.HTTPSHandler(context=trust()))
-        eventually(lambda: opener.open(health))
+        self.configure()
 
+    @property
+    def url(self):
+        return f"s3://{self.bucket}/{self.sandbox.path.name}"
 
-def trust():
-    return ssl.create_default_context(cafile="ca.crt")
+    def configure(self, config="", **variables):
+        """Writes `config` after the default profile's header. Sets variables; None unsets one."""
+        self.write("config", f"[default]\n{config}\n")
+        self.variables |= variables
+
+    def write(self, name, text):
+        return self.sandbox.write(f".aws/{name}", text)
+
+    def command(self, *words):
+        """Returns a command line that runs a program with only this machine's variables."""
+        variables = {"TENURE_BACKUP_URL": self.url} | self.variables
+        assignments = [f"{name}={it}" for name, it in variables.items() if it is not None]
+        return [*self.launcher, "env", "--ignore-environment", *assignments, *words]
+
+    def run(self, *words, **options):
+        return run(*self.command(*words), **options)
+
+    def tenure(self, *arguments, **options):
+        return self.run(programs.tenure(), *arguments, **options)
+
+    def member(self):
+        """Returns a member on this machine, which does not run yet."""
+        return Cluster(self.sandbox, 1, command=self.command(programs.tenure(), "serve")).members[0]
+
+    def upload_with_cli(self, *flags, data=b"control", **options):
+        path = self.sandbox.path / "control"
+        path.write_bytes(data)
+        return self.run("aws", *flags, "s3", "cp", path, f"{self.url}-control", **options)
+
+    def back_up(self, seconds=20):
+        """Lets a member upload a snapshot, and restores it with `tenure backup verify`."""
+        member = self.member()
+        member.start(*BACKUP_FLAGS).wait_for_log(UPLOADED, seconds)
+        member.kill()
+        self.tenure("backup", "verify")
+
+    def assert_both_upload(self, sending=""):
+        """The CLI and Tenure succeed. Each has `sending` in a DNS query or a relayed request."""
+        with self.world.expecting(sending):
+            self.upload_with_cli()
+        with self.world.expecting(sending):
+            self.back_up()
+
+    def assert_both_fail(self, message):
+        """The CLI and Tenure fail, and Tenure's error contains the message."""
+        result = self.tenure("backup", "list", check=False)
+        assert result.returncode != 0, "Tenure has succeeded"
+        assert message in result.stderr and "panic" not in result.stderr, result.stderr
+        self.variables["AWS_MAX_ATTEMPTS"] = 1
+        assert self.upload_with_cli(check=False).returncode != 0, "the AWS CLI has succeeded"
