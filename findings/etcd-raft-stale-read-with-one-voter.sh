@@ -4,7 +4,7 @@
 # If its configuration has one voter, a leader answers ReadIndex with its commit index at once. It
 # does so before it has committed in its term, although a restart may have lost that index, which
 # Ready.MustSync does not cover. It also does so if it has been removed, and the voter is another
-# node; `tests/raft-tester/subjects membership` shows both.
+# node; `tests/run tests/raft-tester -k stale_reads` shows both.
 #
 # Seen: "committed 2, read index 0 after a restart".
 #

@@ -168,12 +168,16 @@ class Adapter:
         time.time = pysyncobj.syncobj.monotonicTime = self.machine.seconds
         random.seed(init["seed"])
         self.reported = None
-        self.reply(client, init, {
-            "type": "init_ok",
-            "lockstep": 1,
-            "election_timeout": ELECTION_TIMEOUT_MS,
-            "ordered_links": True,
-        })
+        self.reply(
+            client,
+            init,
+            {
+                "type": "init_ok",
+                "lockstep": 1,
+                "election_timeout": ELECTION_TIMEOUT_MS,
+                "ordered_links": True,
+            },
+        )
         peers = [Node(peer) for peer in init["node_ids"] if peer != name]
         self.transport = SimulatedTransport(self.machine)
         self.store = Store(name, peers, self.transport, init["snapshot_entries"])

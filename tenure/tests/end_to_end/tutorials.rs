@@ -1,5 +1,5 @@
 //! The commands in `docs/start` print what the tutorials show. The tutorial for embedders is a
-//! doctest of `tenure-server` instead, and `tests/raft-tester/starters` follows `write-raft.md`.
+//! doctest of `tenure-server` instead, and `tests/raft-tester` follows `write-raft.md`.
 
 use std::fmt::Write;
 use std::path::Path;

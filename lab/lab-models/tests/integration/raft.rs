@@ -1,5 +1,5 @@
 //! The paper's Raft and the tester test each other: the correct model must pass, and each mistake
-//! must be found. `bench/raft-tester` searches for all mistakes.
+//! must be found. `tests/raft-tester` searches for all mistakes.
 
 use tenure_lab_models::raft::{Counterexample, PaperRaft, Switch};
 use tenure_raft_tester::{Case, Plan, Rule, Stage, compare_runs, play, shrink};

@@ -1,29 +1,29 @@
-"""Follows the tutorial given as the argument, in a directory with the Python starter.
+"""Follows docs/start/write-raft.md in a directory with the Python starter.
 
 The `python` blocks together become raft.py, and a `diff` block replaces one line of it. The command
 of a `console` block must print the rest of the block, in which … stands for any text.
 """
 
-import os
 import re
 import shlex
-import subprocess
-import sys
-from pathlib import Path
+
+from tests.harness import programs
+from tests.harness.processes import ROOT, output, run
 
 
-def check_console(block):
+def check_console(block, directory):
     command, expected = block.split("\n", 1)
-    print(command, flush=True)
-    arguments = [os.environ["TENURE"], *shlex.split(command.removeprefix("$ tenure "))]
-    output = subprocess.run(arguments, stdout=subprocess.PIPE, encoding="utf-8").stdout
+    arguments = shlex.split(command.removeprefix("$ tenure "))
+    printed = output(programs.tenure(), *arguments, cwd=directory, check=False)
     pattern = ".*".join(map(re.escape, expected.strip().split("…")))
-    if not re.fullmatch(pattern, output.strip(), re.DOTALL):
-        sys.exit(f"The tutorial shows:\n{expected}\nThe command prints:\n{output}")
+    difference = f"The tutorial shows:\n{block}\nThe command prints:\n{printed}"
+    assert re.fullmatch(pattern, printed.strip(), re.DOTALL), difference
 
 
-def main():
-    page = Path(sys.argv[1]).read_text(encoding="utf-8")
+def test_the_tutorial_shows_the_real_output(sandbox):
+    """With the tutorial's code, its commands print what it shows."""
+    run(programs.tenure(), "lab", "starter", "python", sandbox.path)
+    page = (ROOT / "docs/start/write-raft.md").read_text()
     blocks = re.findall(r"^```(\w+)\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
     assert {"python", "diff", "console"} <= {language for language, _ in blocks}
     code = ""
@@ -36,8 +36,5 @@ def main():
             code = code.replace(old, new)
         elif language == "console":
             if code:
-                Path("raft.py").write_text(code, encoding="utf-8")
-            check_console(block)
-
-
-main()
+                sandbox.write("raft.py", code)
+            check_console(block, sandbox.path)
