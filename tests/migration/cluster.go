@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -71,21 +70,12 @@ func output(program string, arguments ...string) string {
 	return string(text)
 }
 
-func tenure() string { return os.Getenv("TENURE") }
-
-func (c *Cluster) tool(name string) string {
-	return filepath.Join(os.Getenv("ETCD_VERSIONS"), c.version, "bin", name)
-}
-
 func (c *Cluster) path(name string) string { return filepath.Join(c.directory, name) }
 
 func (c *Cluster) isOld() bool { return strings.HasPrefix(c.version, "3.4.") }
 
 func (c *Cluster) addMember() *Member {
-	base, err := strconv.Atoi(os.Getenv("BASE_PORT"))
-	if err != nil {
-		base = 25700
-	}
+	free := strings.Split(*addresses, ",")
 	number, scheme := c.added, "http"
 	c.added++
 	if c.secure {
@@ -93,8 +83,8 @@ func (c *Cluster) addMember() *Member {
 	}
 	name := fmt.Sprint("n", number+1)
 	member := &Member{cluster: c, name: name, dataDir: c.path(name)}
-	member.client = fmt.Sprint("http://127.0.0.1:", base+2*number)
-	member.peer = fmt.Sprint(scheme, "://127.0.0.1:", base+2*number+1)
+	member.client = "http://" + free[2*number]
+	member.peer = scheme + "://" + free[2*number+1]
 	c.members = append(c.members, member)
 	return member
 }
@@ -220,9 +210,9 @@ func (m *Member) start(isTenure bool) {
 	words := slices.Concat([]string{"--name", m.name, "--data-dir", m.dataDir, "--listen-client-urls", m.client,
 		"--advertise-client-urls", m.client, "--listen-peer-urls", m.peer, "--initial-advertise-peer-urls", m.peer,
 		"--initial-cluster", c.initialCluster(), "--initial-cluster-state", state}, m.walFlags(), c.flags, m.flags)
-	process := exec.Command(c.tool("etcd"), words...)
+	process := exec.Command(*etcdBinary, words...)
 	if isTenure {
-		process = exec.Command(tenure(), append([]string{"serve"}, words...)...)
+		process = exec.Command(*tenureBinary, append([]string{"serve"}, words...)...)
 	}
 	log := must(os.OpenFile(c.path(m.name+".log"), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600))
 	defer log.Close()

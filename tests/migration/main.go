@@ -1,4 +1,5 @@
-// Migration migrates real etcd clusters to Tenure and back. See the script `run` for its usage.
+// Migration migrates real etcd clusters to Tenure and back, under the load of etcd's Go client.
+// test_scenarios.py describes the scenarios, and runs them.
 package main
 
 import (
@@ -12,34 +13,38 @@ import (
 	"time"
 )
 
-var scenarios = []struct {
-	name, what string
-	run        func(*Cluster)
-}{
-	{"take-over", "all members are killed under load, and Tenure starts on their directories", takeOver},
-	{"wal-dir", "the same with --wal-dir", takeOverWithWalDir},
-	{"restored", "Tenure starts on directories made by etcd's restore, and repairs a member with other data", restored},
-	{"bumped", "a cluster that was restored with --bump-revision is replaced member by member, and exported", bumped},
-	{"diverged", "one etcd has a wrong value, which Tenure never serves or copies", diverged},
-	{"witness", "a member with a wrong value is elected beside one that is behind, and the healthy one starts last", witness},
-	{"auth-revisions", "each etcd has another auth revision", authRevisions},
-	{"short-leases", "etcd raises the TTL of leases, by an election timeout that is not the default", shortLeases},
-	{"unusual", "the last etcd executes requests that Tenure's own port refuses", unusual},
-	{"random", "a rolling migration with random flags, short leases and unusual random requests", random},
-	{"absent-founder", "one of the founders has never started", absentFounder},
-	{"no-snap-files", "there are no .snap files, and the first WAL segment is purged", withoutSnapFiles},
-	{"flags", "Tenure takes the flags of this version", oldFlags},
-	{"cleanup", "removes etcd's temporary files, and not another member's backup", cleanup},
-	{"interrupted", "Tenure is killed while it converts a directory, and etcd is tried on it", interrupted},
-	{"rolling", "one member after the other is replaced under load", rolling},
-	{"pause", "the same after a rolling restart of etcd, whose longest write pause is the reference", pause},
-	{"following", "both execute the same random requests, and Tenure catches up by a snapshot", following},
-	{"learner", "Tenure joins as a learner, is promoted, and is replaced by an etcd again", learner},
-	{"retreat", "two of three members are replaced, and then replaced by etcd again", retreat},
-	{"longest-log", "the leader dies, and only Tenure has its last entries", longestLog},
-	{"kills", "a rolling migration in random order, with kills at random times", kills},
-	{"export", "a cluster goes back to etcd after the switch", export},
+var scenarios = map[string]func(*Cluster){
+	"take-over":      takeOver,
+	"wal-dir":        takeOverWithWalDir,
+	"restored":       restored,
+	"bumped":         bumped,
+	"diverged":       diverged,
+	"witness":        witness,
+	"auth-revisions": authRevisions,
+	"short-leases":   shortLeases,
+	"unusual":        unusual,
+	"random":         random,
+	"absent-founder": absentFounder,
+	"no-snap-files":  withoutSnapFiles,
+	"flags":          oldFlags,
+	"cleanup":        cleanup,
+	"interrupted":    interrupted,
+	"rolling":        rolling,
+	"pause":          pause,
+	"following":      following,
+	"learner":        learner,
+	"retreat":        retreat,
+	"longest-log":    longestLog,
+	"kills":          kills,
+	"export":         export,
 }
+
+var (
+	tenureBinary = flag.String("tenure", "", "the path of tenure")
+	etcdBinary   = flag.String("etcd", "", "the path of etcd")
+	restoreTool  = flag.String("restore-tool", "", "the path of etcdutl, or of etcdctl for etcd 3.4")
+	addresses    = flag.String("addresses", "", "free addresses, separated by commas: two for each member that is ever added")
+)
 
 // A failure is the panic value of a failed check in a scenario.
 type failure string
@@ -71,26 +76,13 @@ func main() {
 	secure := flag.Bool("secure", false, "with peer TLS and users")
 	runs := flag.Int("runs", 1, "how often each scenario is run")
 	seed := flag.Uint64("seed", rand.Uint64N(1<<32), "of the first run; the timing is not reproduced")
-	flag.Usage = func() {
-		flag.PrintDefaults()
-		for _, scenario := range scenarios {
-			fmt.Printf("  %-15s %s\n", scenario.name, scenario.what)
-		}
-	}
 	flag.Parse()
-	check(flag.NArg() >= 2, "a version of etcd and a scenario are needed")
-	for _, name := range flag.Args()[1:] {
-		var run func(*Cluster)
-		for _, scenario := range scenarios {
-			if scenario.name == name {
-				run = scenario.run
-			}
-		}
-		check(run != nil, "there is no scenario %s", name)
-		for number := range uint64(*runs) {
-			title := fmt.Sprintf("%s, etcd %s, %d members, secure %t, seed %d", name, flag.Arg(0), *members, *secure, *seed+number)
-			play(title, newCluster(flag.Arg(0), *members, *secure, *seed+number), run)
-		}
+	check(flag.NArg() == 2, "a version of etcd and a scenario are needed")
+	version, name := flag.Arg(0), flag.Arg(1)
+	check(scenarios[name] != nil, "there is no scenario %s", name)
+	for number := range uint64(*runs) {
+		title := fmt.Sprintf("%s, etcd %s, %d members, secure %t, seed %d", name, version, *members, *secure, *seed+number)
+		play(title, newCluster(version, *members, *secure, *seed+number), scenarios[name])
 	}
 }
 

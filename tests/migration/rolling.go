@@ -216,7 +216,7 @@ func retreat(c *Cluster) {
 	for _, member := range replaced {
 		id := must(c.connect(member).Get(soon(), "ready")).Header.MemberId
 		member.stop(syscall.SIGTERM)
-		said, _ := exec.Command(tenure(), "migrate", "export", member.dataDir, "--output", c.path("early")).CombinedOutput()
+		said, _ := exec.Command(*tenureBinary, "migrate", "export", member.dataDir, "--output", c.path("early")).CombinedOutput()
 		check(strings.Contains(string(said), "has not switched"), "an export before the switch: %s", said)
 		eventually("the removal", func() error {
 			_, err := c.connect(leader).MemberRemove(soon(), id)

@@ -75,7 +75,7 @@ func withoutSnapFiles(c *Cluster) {
 // oldFlags checks that Tenure knows each flag that this version of etcd lists. It then runs both
 // servers with some flags that etcd 3.7 has dropped.
 func oldFlags(c *Cluster) {
-	help, _ := exec.Command(c.tool("etcd"), "--help").CombinedOutput()
+	help, _ := exec.Command(*etcdBinary, "--help").CombinedOutput()
 	listed := regexp.MustCompile(`(?m)^\s+(--[a-z0-9-]+)`).FindAllStringSubmatch(string(help), -1)
 	check(len(listed) > 50, "etcd lists %d flags", len(listed))
 	var unknown []string
@@ -84,7 +84,7 @@ func oldFlags(c *Cluster) {
 			said, _ := exec.Command(program, append(words, match[1]+"=0", "--version")...).CombinedOutput()
 			return strings.Contains(string(said), "flag provided but not defined")
 		}
-		if isUnknown(tenure(), "serve") && !isUnknown(c.tool("etcd")) {
+		if isUnknown(*tenureBinary, "serve") && !isUnknown(*etcdBinary) {
 			unknown = append(unknown, match[1])
 		}
 	}
@@ -114,7 +114,7 @@ func cleanup(c *Cluster) {
 		must(0, os.WriteFile(filepath.Join(member.dataDir, "member", "snap", name), []byte("etcd"), 0o600))
 	}
 	c.startAll(true)
-	said, err := exec.Command(tenure(), append([]string{"migrate", "cleanup", member.dataDir}, other.walFlags()...)...).CombinedOutput()
+	said, err := exec.Command(*tenureBinary, append([]string{"migrate", "cleanup", member.dataDir}, other.walFlags()...)...).CombinedOutput()
 	check(err != nil && strings.Contains(string(said), "check --wal-dir"), "with another member's --wal-dir: %s", said)
 	for _, pattern := range []string{other.dataDir + ".wal/etcd-backup/*.wal", member.dataDir + "/member/snap/etcd-backup/db"} {
 		check(len(must(filepath.Glob(pattern))) > 0, "%s was removed", pattern)

@@ -14,7 +14,7 @@ import (
 )
 
 func (m *Member) migrate(command string, words ...string) string {
-	return output(tenure(), append(append([]string{"migrate", command, m.dataDir}, m.walFlags()...), words...)...)
+	return output(*tenureBinary, append(append([]string{"migrate", command, m.dataDir}, m.walFlags()...), words...)...)
 }
 
 // refusesEtcd checks that etcd exits with an error when it is started on the member's directory.
@@ -36,7 +36,7 @@ func takeOver(c *Cluster) {
 	hash, rest := first.hashAt(revision), first.rest()
 
 	// Tenure refuses to start on the directory while etcd has it locked.
-	locked, _ := exec.Command(tenure(), append([]string{"serve", "--data-dir", first.dataDir}, first.walFlags()...)...).CombinedOutput()
+	locked, _ := exec.Command(*tenureBinary, append([]string{"serve", "--data-dir", first.dataDir}, first.walFlags()...)...).CombinedOutput()
 	check(strings.Contains(string(locked), "an etcd is running on this data directory"), "beside etcd: %s", locked)
 
 	load.awaitWrites(30)
@@ -86,10 +86,7 @@ func restored(c *Cluster) {
 	hash, snapshot := c.members[0].hashAt(0), c.saveSnapshot("snapshot.db")
 	c.killAll()
 	// The new cluster has other addresses, while its databases may still list the old members.
-	size, tool := len(c.members), c.tool("etcdutl")
-	if c.isOld() {
-		tool = c.tool("etcdctl")
-	}
+	size := len(c.members)
 	for range size {
 		c.addMember()
 	}
@@ -100,7 +97,7 @@ func restored(c *Cluster) {
 		if member == odd && size >= 3 {
 			file = older
 		}
-		output(tool, "snapshot", "restore", file, "--name", member.name, "--data-dir", member.dataDir,
+		output(*restoreTool, "snapshot", "restore", file, "--name", member.name, "--data-dir", member.dataDir,
 			"--initial-cluster", c.initialCluster(), "--initial-advertise-peer-urls", member.peer)
 		member.start(true)
 	}
@@ -194,7 +191,7 @@ func bumped(c *Cluster) {
 	c.killAll()
 	for _, member := range c.members {
 		must(0, os.RemoveAll(member.dataDir))
-		output(c.tool("etcdutl"), "snapshot", "restore", snapshot, "--name", member.name, "--data-dir", member.dataDir,
+		output(*restoreTool, "snapshot", "restore", snapshot, "--name", member.name, "--data-dir", member.dataDir,
 			"--initial-cluster", c.initialCluster(), "--initial-advertise-peer-urls", member.peer,
 			"--bump-revision", "1000", "--mark-compacted")
 	}
