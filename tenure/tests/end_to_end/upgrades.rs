@@ -1,7 +1,7 @@
 //! Rolling upgrades with members of two releases, and the data files of earlier builds.
 //!
 //! The next release is this same binary: in test builds, `TENURE_TEST_NEXT_RELEASE` adds an
-//! artificial peer protocol version and feature level. `tests/upgrade/run` upgrades under load.
+//! artificial peer protocol version and feature level. `tests/upgrade` upgrades under load.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -55,7 +55,7 @@ async fn a_rollback_is_possible_until_all_members_are_upgraded() {
     cluster.members[0].await_log("start it with a newer version").await;
 }
 
-/// Extracts a recording of `tests/upgrade/freeze`.
+/// Extracts a recording of `tests/upgrade/freeze.py`.
 fn unpack(recording: &Path) -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let unpacked = Command::new("tar").arg("-xzf").arg(recording).current_dir(&directory).status();
@@ -133,7 +133,7 @@ async fn the_backup_of_a_development_build_is_refused_and_unchanged() {
     assert_refused(files.path(), &lines).await;
 }
 
-/// Starts a member on `data_dir`, and asserts that it has the state that `tests/upgrade/freeze`
+/// Starts a member on `data_dir`, and asserts that it has the state that `tests/upgrade/freeze.py`
 /// recorded in the directory `files`.
 async fn assert_recorded_state(files: &Path, data_dir: &str) {
     let zookeeper = format!("127.0.0.1:{}", free_ports(1));
@@ -176,7 +176,8 @@ async fn the_data_directory_and_the_backup_of_every_release_can_be_opened() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     // A recording of this build is included, so that the script is known to work at a release.
     let fresh = tempfile::tempdir().expect("a directory");
-    let recorded = Command::new(root.join("../tests/upgrade/freeze"))
+    let recorded = Command::new(root.join("../tests/python"))
+        .arg(root.join("../tests/upgrade/freeze.py"))
         .arg(fresh.path())
         .env("TENURE", env!("CARGO_BIN_EXE_tenure"))
         .status();
