@@ -97,7 +97,7 @@ fn the_counts_in_the_readme_are_those_that_the_tests_enforce() {
             .map(|file| read(&file).lines().filter(|line| line.starts_with("fault ")).count())
             .sum()
     };
-    let script = read("tests/upstream/run".as_ref());
+    let script = read("tests/upstream/test_upstream.py".as_ref());
     let passed = |suite: &str| -> String {
         let (_, rest) =
             script.split_once(&format!("\"{suite}\": ")).expect("an entry of MIN_PASSED");

@@ -82,7 +82,7 @@ func StartEtcd(config *Config) (*Etcd, error) {
 	if err != nil {
 		return nil, err
 	}
-	// tests/upstream/run counts only the tests that print this line.
+	// tests/upstream/test_upstream.py counts only the tests that print this line.
 	fmt.Println("started the server under test")
 	server := &Etcd{clientURLs: texts(config.AdvertiseClientUrls), process: command.Process}
 	server.Server, server.ready, server.ended = server, make(chan struct{}), make(chan struct{})
