@@ -9,6 +9,9 @@ export const BINARY = resolve(process.env.TENURE ?? '../../target/release/tenure
 const CHROMIUM = execFileSync('which', ['chromium'], { encoding: 'utf8' }).trim();
 const FLAGS = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'];
 
+/** Returns the options of a test that needs an environment variable from test_browser.py. */
+export const needs = (variable) => ({ skip: !process.env[variable] && `${variable} is not set` });
+
 export const launch = () => chromium.launch({ executablePath: CHROMIUM, args: FLAGS });
 
 /**

@@ -8,9 +8,9 @@ import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { after, before, test } from 'node:test';
-import { BINARY, launch, open as openIn, press, start } from './browser.js';
+import { BINARY, launch, needs, open as openIn, press, start } from './browser.js';
 
-const PORT = Number(process.env.BASE_PORT ?? 23379);
+const PORT = Number(process.env.BASE_PORT);
 const ENDPOINTS = [0, 2, 4].map((more) => `127.0.0.1:${PORT + more}`);
 const CONSOLE = /http:\S+#key=\S+/;
 
@@ -308,6 +308,10 @@ test('other origins get nothing, nor does anybody without the secret', async () 
 });
 
 test('nothing is wider than the screen', async (t) => {
+  // Gives each view something to show.
+  tenure('put', '/wide/a/key/with/several/levels', 'x'.repeat(10_000));
+  tenure('quota', 'set', '/wide/', '--keys', '2');
+  await call('lock/lock', { name: btoa('jobs/weekly'), lease: (await call('lease/grant', { TTL: 600 })).ID });
   for (const width of [360, 768, 1280, 2000]) {
     const page = await open(t, address, { viewport: { width, height: 800 } });
     await leader(page);
@@ -317,7 +321,7 @@ test('nothing is wider than the screen', async (t) => {
   }
 });
 
-test('pictures', { skip: !process.env.SHOTS }, async (t) => {
+test('pictures', needs('SHOTS'), async (t) => {
   const shots = resolve(process.env.SHOTS);
   mkdirSync(shots, { recursive: true });
   for (const value of ['black', 'white', 'black and white']) tenure('put', 'zebra', value);

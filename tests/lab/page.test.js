@@ -9,14 +9,14 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { after, before, test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { BINARY, drawn, launch, open as openIn, press, start } from './browser.js';
+import { BINARY, drawn, launch, needs, open as openIn, press, start } from './browser.js';
 
 let server, browser, address;
 const scratch = mkdtempSync(join(tmpdir(), 'tenure-lab-'));
 const open = (t, url, options) => openIn(browser, t, url, options);
 
 before(async () => {
-  const started = await start(['lab', '--port', process.env.PORT ?? '0'], /http:\S+/);
+  const started = await start(['lab', '--port', '0'], /http:\S+/);
   server = started.server;
   [address] = started.printed.match(/http:\S+/);
   browser = await launch();
@@ -260,9 +260,7 @@ test('a directory shows all scenes without a server', async (t) => {
   }
 });
 
-const NO_ENGINE = !process.env.ENGINE && 'ENGINE names no build of lab/lab/wasm';
-
-test('a directory with the engine can be intervened in, without a server', { skip: NO_ENGINE }, async (t) => {
+test('a directory with the engine can be intervened in, without a server', needs('ENGINE'), async (t) => {
   const directory = join(scratch, 'engine');
   execFileSync(BINARY, ['lab', '--export', directory, '--engine', process.env.ENGINE]);
   const site = pathToFileURL(join(directory, 'index.html')).href;
@@ -280,7 +278,7 @@ test('a directory with the engine can be intervened in, without a server', { ski
   await failed.getByRole('button', { name: /^Between \d+ and \d+ ms$/ }).waitFor();
 });
 
-test('the engine plays all scenes and 200 seeds as the binary does', { skip: NO_ENGINE }, async () => {
+test('the engine plays all scenes and 200 seeds as the binary does', needs('ENGINE'), async () => {
   const { instance } = await WebAssembly.instantiate(readFileSync(process.env.ENGINE));
   const { memory, tenure_buffer, tenure_ask } = instance.exports;
   const buffer = (length, at = tenure_buffer(length)) => Buffer.from(memory.buffer, at, length);
@@ -294,7 +292,7 @@ test('the engine plays all scenes and 200 seeds as the binary does', { skip: NO_
   }
 });
 
-test('without the rule of the own term, figure 8 ends badly', { skip: !process.env.PLANTED && 'PLANTED names no binary' }, async (t) => {
+test('without the rule of the own term, figure 8 ends badly', needs('PLANTED'), async (t) => {
   const planted = await start(['lab', '--port', '0'], /http:\S+/, process.env.PLANTED, { TENURE_PLANTED: 'commit-by-counting' });
   t.after(() => planted.server.kill());
   const page = await open(t, `${planted.printed.match(/http:\S+/)[0]}#scene=figure-8`);
@@ -340,7 +338,7 @@ test('a recorded run plays from a file', async (t) => {
   }
 });
 
-test('pictures', { skip: !process.env.SHOTS }, async (t) => {
+test('pictures', needs('SHOTS'), async (t) => {
   const shots = resolve(process.env.SHOTS);
   mkdirSync(shots, { recursive: true });
   for (const colorScheme of ['light', 'dark']) {

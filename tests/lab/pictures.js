@@ -1,4 +1,4 @@
-// Makes the laboratory's pictures in docs/images. Needs what `run` needs, and pngquant:
+// Makes the laboratory's pictures in docs/images. Needs Node.js, npm, Chromium and pngquant:
 //
 //   cargo build --release && cd tests/lab && npm install && node pictures.js
 

@@ -10,9 +10,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { BINARY, launch, open, start } from './browser.js';
+import { BINARY, launch, needs, open, start } from './browser.js';
 
-const PORT = Number(process.env.BASE_PORT ?? 23379);
+const PORT = Number(process.env.BASE_PORT);
 const CONSOLE = /http:\S+#key=\S+/;
 /** The one-way delay between members. */
 const DELAY_MS = 20;
@@ -133,7 +133,7 @@ test('it shows round trips, priorities, a read replica and a relayed link', asyn
   await allLinksAreMeasured(page);
 });
 
-test("it shows etcd's round trips, but not those of a broken link", { skip: !process.env.ETCD }, async (t) => {
+test("it shows etcd's round trips, but not those of a broken link", needs('ETCD'), async (t) => {
   const { page, proxies } = await setUp(t, [process.env.ETCD]);
   await allLinksAreMeasured(page);
   proxies.slice(1, 3).forEach((proxy) => proxy.close());
