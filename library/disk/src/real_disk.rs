@@ -17,9 +17,9 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, fstatvfs, statvfs};
+use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, statvfs};
 #[cfg(target_os = "linux")]
-use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+use rustix::fs::{IFlags, fstatvfs, ioctl_getflags, ioctl_setflags};
 use rustix::io::{Errno, retry_on_intr};
 
 use self::direct_io::DirectIo;
@@ -283,6 +283,7 @@ impl DiskFile for RealFile {
         self.direct.write_zeros(&self.file, filled_bytes..len_bytes)
     }
 
+    #[cfg(target_os = "linux")]
     fn reserve(&mut self, len_bytes: u64) -> io::Result<bool> {
         // Some file systems allocate all free space before they report that it is not enough, which
         // makes other writers fail in the meantime. Check the free space first.
@@ -300,6 +301,12 @@ impl DiskFile for RealFile {
             Err(Errno::OPNOTSUPP) => Ok(false),
             Err(errno) => Err(errno.into()),
         }
+    }
+
+    /// Only Linux's `fallocate` can leave the length of the file unchanged.
+    #[cfg(not(target_os = "linux"))]
+    fn reserve(&mut self, _: u64) -> io::Result<bool> {
+        Ok(false)
     }
 
     fn sync(&mut self) -> io::Result<()> {
