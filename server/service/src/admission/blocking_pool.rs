@@ -260,10 +260,18 @@ fn run_on<T: Send + 'static>(
 pub fn spawn_low_priority(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let thread = thread::Builder::new().name(name.to_owned());
     thread.spawn(|| {
-        let _ = rustix::process::nice(NICENESS);
+        lower_priority(NICENESS);
         work();
     })?;
     Ok(())
+}
+
+/// Lowers the priority of the current thread, if the system allows that.
+fn lower_priority(niceness: i32) {
+    // On other systems, `nice` applies to all threads of the process.
+    if cfg!(target_os = "linux") {
+        let _ = rustix::process::nice(niceness);
+    }
 }
 
 /// The CPU time that the current thread has consumed.
@@ -272,8 +280,7 @@ fn cpu_time() -> Duration {
 }
 
 fn serve(queue: &Mutex<mpsc::Receiver<Work>>, niceness: i32) {
-    // Best effort: if the system refuses, reads run with normal priority.
-    let _ = rustix::process::nice(niceness);
+    lower_priority(niceness);
     loop {
         let work = match queue.lock() {
             Ok(queue) => queue.recv(),
