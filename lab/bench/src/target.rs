@@ -88,7 +88,7 @@ struct Window {
 
 impl Window {
     fn open(pids: &[u32], tallies: &[&Tally]) -> Result<Window, String> {
-        let window = Window { servers: Usage::from_pids(pids)?, own_cpu_us: usage::own_cpu_us()? };
+        let window = Window { servers: Usage::from_pids(pids)?, own_cpu_us: usage::own_cpu_us() };
         let now = Instant::now();
         for tally in tallies {
             tally.open(now);
@@ -103,7 +103,7 @@ impl Window {
         for tally in tallies {
             tally.close(now);
         }
-        let own_cpu_us = usage::own_cpu_us()? - self.own_cpu_us;
+        let own_cpu_us = usage::own_cpu_us() - self.own_cpu_us;
         let servers = Usage::from_pids(pids)?.since(self.servers);
         Ok(((!pids.is_empty()).then_some(servers), own_cpu_us))
     }

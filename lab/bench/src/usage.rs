@@ -3,6 +3,8 @@
 
 use std::fs;
 
+use rustix::time::{ClockId, clock_gettime};
+
 /// The total resource usage of a set of processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
@@ -50,9 +52,10 @@ impl Usage {
     }
 }
 
-/// The CPU time of this process, in microseconds.
-pub(crate) fn own_cpu_us() -> Result<u64, String> {
-    cpu_us(std::process::id())
+/// The CPU time of this process, in microseconds. This also works without `/proc`.
+pub(crate) fn own_cpu_us() -> u64 {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
+    time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1000
 }
 
 fn read(pid: u32, file: &str) -> Result<String, String> {
@@ -114,12 +117,13 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn work_and_memory_are_detected() {
         let own = [std::process::id()];
         let before = Usage::from_pids(&own).expect("this process");
         let memory = vec![1_u8; 20 << 20];
         let mut sum = 0_u64;
-        while own_cpu_us().expect("this process") < before.cpu_us + 20_000 {
+        while cpu_us(own[0]).expect("this process") < before.cpu_us + 20_000 {
             sum = std::hint::black_box(
                 sum.wrapping_add(memory.iter().map(|&byte| u64::from(byte)).sum()),
             );
@@ -127,6 +131,7 @@ mod tests {
         drop(memory);
         let used = Usage::from_pids(&own).expect("this process").since(before);
         assert!(used.cpu_us >= 20_000);
+        assert!(own_cpu_us() >= used.cpu_us);
         assert!(used.peak_memory_bytes >= 20 << 20 && used.peak_memory_bytes >= used.memory_bytes);
         assert!(Usage::from_pids(&[u32::MAX]).is_err(), "no such process");
     }
