@@ -33,6 +33,8 @@ mod connections;
 mod console;
 mod continuous_backup;
 mod dashboards;
+// Only Linux has the loopback addresses 127.0.0.2 and 127.0.0.3 by default.
+#[cfg(target_os = "linux")]
 mod declared;
 mod dev;
 mod discovery;

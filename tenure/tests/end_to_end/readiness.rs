@@ -1,9 +1,7 @@
 //! Readiness: a member notifies systemd when it is ready, and not before, and responds to health
 //! probes.
 
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::process;
+use std::os::unix::net::UnixDatagram;
 
 use crate::cluster::Cluster;
 use crate::eventually;
@@ -11,6 +9,7 @@ use crate::http::get;
 use crate::process::tenure;
 
 /// Waits for the next systemd notification that a member sends to `socket`.
+#[cfg(target_os = "linux")]
 async fn next(socket: &UnixDatagram) -> String {
     eventually("a notification", async || take(socket)).await
 }
@@ -22,8 +21,13 @@ fn take(socket: &UnixDatagram) -> Option<String> {
     Some(String::from_utf8_lossy(&buffer[..count]).into_owned())
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn systemd_is_told_of_the_start_and_of_the_stop() {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::SocketAddr;
+    use std::process;
+
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("notify");
     let abstract_name = format!("tenure-test-{}", process::id());

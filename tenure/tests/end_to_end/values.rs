@@ -382,6 +382,7 @@ async fn small_entries_that_copy_a_large_value_wait_for_checkpoints() {
     assert!(peak_bytes < 8 << 20, "{peak_bytes} bytes of values were in memory");
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_stalled_watcher_is_forced_to_release_deleted_files() {

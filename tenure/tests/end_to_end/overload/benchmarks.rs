@@ -17,6 +17,7 @@ fn results(Output { status, stdout, stderr }: Output) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 #[ignore = "overload"]
 async fn every_workload_runs_against_a_member() {
