@@ -1,0 +1,56 @@
+"""Follows the documentation on a clean Debian, which has no Rust, compiler or internet access."""
+
+import re
+import shutil
+import time
+
+import pytest
+
+from tests.harness import programs
+from tests.harness.processes import ROOT, run
+from tests.harness.waiting import eventually
+from tests.release.machines import boot
+
+pytestmark = [pytest.mark.root, pytest.mark.parametrize("form", ["archive", "package"])]
+
+INSTALL = "docs/start/install.md"
+DEPLOY = "docs/operate/deploy.md"
+HEADINGS = {"archive": "The archive", "package": "The Debian package"}
+# The time from the first command to a serving cluster.
+MAX_SECONDS = 120
+
+
+def scripts(page, heading):
+    """Returns the shell blocks of a section."""
+    section = (ROOT / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+    assert blocks, f"{page} has no commands under {heading!r}"
+    return blocks
+
+
+def test_cluster_on_one_machine(sandbox, dist, form):
+    """The installation guide gives three serving members within two minutes."""
+    [machine] = boot(sandbox, dist, 1)
+    steps = [scripts(INSTALL, it)[0] for it in ("Downloads", HEADINGS[form], "Start a cluster")]
+    printed = machine.shell("".join(steps), timeout=MAX_SECONDS)
+    assert printed.count(", started, ") == 3
+    assert printed.endswith("greeting\nhello")
+
+
+def test_cluster_on_three_machines(sandbox, dist, form):
+    """The deployment guide gives a cluster with systemd and TLS within two minutes."""
+    programs.debian("openssl")
+    machines = boot(sandbox, dist, 3)
+    certify, configure, check = scripts(DEPLOY, "A cluster with systemd and TLS")
+    started = time.monotonic()
+    run("bash", "-ec", certify, cwd=sandbox.path)
+    for number, machine in enumerate(machines, 1):
+        for name in ("ca.pem", f"n{number}.pem", f"n{number}.key"):
+            shutil.copy(sandbox.path / name, machine.home)
+        machine.shell("".join(scripts(INSTALL, HEADINGS[form])))
+        machine.shell(configure.replace("n=1\n", f"n={number}\n"))
+    eventually("all members are healthy", lambda: machines[0].shell(check), seconds=MAX_SECONDS)
+    machines[0].shell(check + "tenure put key value")
+    get = "tenure get key --endpoints https://10.0.0.3:2379 --cacert ca.pem"
+    assert machines[1].shell(get) == "key\nvalue"
+    assert time.monotonic() - started < MAX_SECONDS
