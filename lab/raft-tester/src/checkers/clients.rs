@@ -96,6 +96,8 @@ struct Call {
     record: Request,
     body: String,
     is_repeated: bool,
+    /// Whether responses are lost until the client repeats the request.
+    is_disconnected: bool,
 }
 
 impl Call {
@@ -175,6 +177,7 @@ impl Clients {
             record,
             body: body.to_string(),
             is_repeated: false,
+            is_disconnected: false,
         });
         (format!("c{client}"), body.to_string(), text)
     }
@@ -193,9 +196,17 @@ impl Clients {
         let position = self.last_open(key)?;
         let call = &mut self.calls[position];
         call.is_repeated = true;
+        call.is_disconnected = false;
         call.outcome = None;
         call.record.response = None;
         Some((format!("c{}", call.client), call.body.clone(), call.record.text.clone()))
+    }
+
+    /// Loses the outstanding responses to the requests that were first sent to `node`.
+    pub(crate) fn disconnect(&mut self, node: NodeId) {
+        for call in self.calls.iter_mut().filter(|call| call.record.node == node) {
+            call.is_disconnected = true;
+        }
     }
 
     /// Fails with the reason if `response` is not a possible response to a request.
@@ -238,7 +249,7 @@ impl Clients {
         let call = &mut self.calls[response.in_reply_to - 1];
         // The failure of one attempt says nothing about the others.
         let is_failure = matches!(outcome, Outcome::Refused(_) | Outcome::Unknown(_));
-        if call.outcome.is_some() || (call.is_repeated && is_failure) {
+        if call.outcome.is_some() || call.is_disconnected || (call.is_repeated && is_failure) {
             return None;
         }
         call.outcome = Some(outcome);

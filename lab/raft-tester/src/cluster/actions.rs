@@ -5,6 +5,7 @@ use crate::protocol::{ADMINISTRATOR, NodeId};
 use crate::random::Random;
 use crate::rule::Violation;
 use crate::script::{Action, Link, LinkFault, Links, Step};
+use crate::stage::Stage;
 use crate::trace::{EventKind, Health};
 
 /// The number of timeouts after which [`Action::Elect`] gives up.
@@ -89,6 +90,10 @@ impl Cluster<'_> {
         machine.recoverable = None;
         if machine.storage.crash(Random::keyed(&[self.plan.seed, self.now_ms])) > 0 {
             description += ", and loses writes that it has not synced";
+        }
+        // Otherwise the next leader could respond in its place, and no request would be repeated.
+        if self.plan.stage == Stage::Sessions {
+            self.clients.disconnect(node);
         }
         self.set_health(node, Health::Down);
         self.record_event(Some(node), EventKind::Fault, description);
