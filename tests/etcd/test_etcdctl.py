@@ -5,11 +5,11 @@ import functools
 
 import pytest
 
-from tests.etcd.debian import unpacked
 from tests.etcd.scripts import SCRIPTS
 from tests.etcd.transcript import Recorder
 from tests.harness import programs
 from tests.harness.cluster import Cluster
+from tests.harness.debian import unpacked
 from tests.harness.waiting import eventually
 
 

@@ -3,10 +3,10 @@
 import json
 import re
 
-from tests.etcd.debian import unpacked
 from tests.etcd.scripts import SCRIPTS
 from tests.etcd.transcript import Recorder
 from tests.harness import programs
+from tests.harness.debian import unpacked
 from tests.harness.processes import ROOT, output, run
 from tests.harness.waiting import eventually
 

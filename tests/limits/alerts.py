@@ -7,8 +7,8 @@ from pathlib import Path
 
 import yaml
 
-from tests.etcd.debian import unpacked
 from tests.harness import programs
+from tests.harness.debian import unpacked
 from tests.harness.processes import ROOT, output, run
 
 STOCK_ALERT = "etcdDatabaseQuotaLowSpace"

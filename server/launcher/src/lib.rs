@@ -1,5 +1,5 @@
 //! Starts members as child processes, for `tenure dev`, benchmarks and tests. Only etcd's flags are
-//! used, so the server can be Tenure or etcd. Scripts use `tests/members` instead.
+//! used, so the server can be Tenure or etcd. Scripts use `tests/harness` instead.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
