@@ -19,8 +19,8 @@ const { server, printed } = await start(['lab', '--port', '0'], /http:\S+/);
 const scene = (fields) => `${printed.match(/http:\S+/)[0]}#scene=${fields}`;
 const browser = await launch();
 
-async function picture(name, url, { colorScheme = 'light', isExcerpt = false } = {}) {
-  const page = await browser.newPage({ viewport: { width: isExcerpt ? 860 : 1280, height: 960 }, colorScheme, reducedMotion: 'reduce', bypassCSP: true });
+async function picture(name, url, { colorScheme = 'light', isExcerpt = false, height = 960 } = {}) {
+  const page = await browser.newPage({ viewport: { width: isExcerpt ? 860 : 1280, height }, colorScheme, reducedMotion: 'reduce', bypassCSP: true });
   await page.goto(url);
   await page.locator('.logs .cell').first().waitFor();
   await page.addStyleTag({ content: isExcerpt ? EXCERPT : '.switches { display: none; }' });
@@ -38,7 +38,7 @@ try {
   const env = { ...process.env, PATH: `${dirname(BINARY)}:${process.env.PATH}` };
   spawnSync(BINARY, 'lab test --stage replication -- tenure lab node --mistake commit-old-terms'.split(' '), { cwd: scratch, env });
   const reports = join(scratch, 'raft-reports');
-  await picture('raft-report', pathToFileURL(join(reports, readdirSync(reports)[0])).href);
+  await picture('raft-report', pathToFileURL(join(reports, readdirSync(reports)[0])).href, { height: 1000 });
 } finally {
   await browser.close();
   server.kill();
