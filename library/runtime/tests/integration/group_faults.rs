@@ -129,7 +129,8 @@ async fn play(seed: u64) {
             member.set_election_priority(member.id(), priority).await.unwrap();
         }
     }
-    sleep(RECOVERY_TIME).await;
+    // A disk that has stalled counts as slow until new writes have measured it.
+    write(&mut clients, &processes[0], RECOVERY_TIME / 2).await;
     for process in &processes {
         let before: Vec<_> = clients.iter().map(|client| client.acknowledged).collect();
         write(&mut clients, process, Duration::from_millis(100)).await;
