@@ -1,27 +1,14 @@
 """The load generators: two on stock clients of etcd, and `tenure bench`."""
 
-import functools
-import json
-import os
-import shutil
-from pathlib import Path
-
 from bench.rounds import parse_figures
 from tests.harness import programs
 from tests.harness.load import Load
 from tests.harness.processes import output
 
 
-@functools.cache
 def stock_program():
     """Builds bench/stock, which uses the `etcd-client` crate."""
-    if not shutil.which("protoc"):
-        manifest = "--manifest-path=bench/stock/Cargo.toml"
-        metadata = output("cargo", "metadata", "--locked", "--format-version=1", manifest)
-        manifests = {it["name"]: it["manifest_path"] for it in json.loads(metadata)["packages"]}
-        crate = Path(manifests["protoc-bin-vendored-linux-x86_64"]).parent
-        os.environ["PROTOC"] = str(crate / "bin/protoc")
-    return programs.cargo("bench/stock", "stock")
+    return programs.cargo("bench/stock", "stock", needs_protoc=True)
 
 
 def stock(cluster, *arguments):

@@ -1,14 +1,10 @@
 """Builds the program of each client library. Each function returns the command that runs it."""
 
-import functools
-import json
-import os
 import shutil
 from pathlib import Path
-from unittest import mock
 
 from tests.harness import programs
-from tests.harness.processes import output, run
+from tests.harness.processes import run
 
 HERE = Path(__file__).parent
 
@@ -46,10 +42,8 @@ def java():
     return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{directory}:{directory}/*", "Main"]
 
 
-@functools.cache
 def rust():
-    with mock.patch.dict(os.environ, PROTOC=str(shutil.which("protoc") or _vendored_protoc())):
-        return [programs.cargo("tests/clients/rust", "suites", "dev")]
+    return [programs.cargo("tests/clients/rust", "suites", "dev", needs_protoc=True)]
 
 
 GRPC_LIBRARIES = [go, python, node, java, rust]
@@ -60,9 +54,3 @@ def _installed(language, install):
     """Installs a program again whenever a file in its directory has changed."""
     files = sorted(path for path in (HERE / language).iterdir() if path.is_file())
     return programs.installed("-".join(["client", language, *map(programs.digest, files)]), install)
-
-
-def _vendored_protoc():
-    metadata = output("cargo", "metadata", "--locked", "--format-version=1", cwd=HERE / "rust")
-    manifests = {it["name"]: it["manifest_path"] for it in json.loads(metadata)["packages"]}
-    return Path(manifests["protoc-bin-vendored-linux-x86_64"]).parent / "bin/protoc"

@@ -4,13 +4,14 @@ import contextlib
 import fcntl
 import functools
 import hashlib
+import json
 import os
 import re
 import shutil
 import sys
 from pathlib import Path
 
-from tests.harness.processes import ROOT, run
+from tests.harness.processes import ROOT, output, run
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 DIRECTORY = Path(os.environ.get("PROGRAMS_DIR", TARGET / "programs")).resolve()
@@ -60,11 +61,19 @@ def tenure():
 
 
 @functools.cache
-def cargo(package_directory, binary, profile="release"):
+def cargo(package_directory, binary, profile="release", *, needs_protoc=False):
     """A Rust program of this repository."""
+    directory = ROOT / package_directory
+    env = {"PROTOC": shutil.which("protoc") or _vendored_protoc(directory)} if needs_protoc else {}
     options = ["--locked", "--profile", profile, "--target-dir", TARGET]
-    run("cargo", "build", *options, cwd=ROOT / package_directory)
+    run("cargo", "build", *options, cwd=directory, env=env)
     return TARGET / ("debug" if profile == "dev" else profile) / binary
+
+
+def _vendored_protoc(package_directory):
+    metadata = output("cargo", "metadata", "--locked", "--format-version=1", cwd=package_directory)
+    manifests = {it["name"]: it["manifest_path"] for it in json.loads(metadata)["packages"]}
+    return Path(manifests["protoc-bin-vendored-linux-x86_64"]).parent / "bin/protoc"
 
 
 @functools.cache
