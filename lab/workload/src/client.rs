@@ -96,6 +96,12 @@ impl Client {
         Client { channel: dialer.dial_lazily(), ..self }
     }
 
+    /// Returns a client on the same connection that waits up to `timeout` for each response.
+    #[must_use]
+    pub fn waiting_for(&self, timeout: Duration) -> Client {
+        Client { timeout, ..self.clone() }
+    }
+
     /// Returns a client on the same connection that sends `token` with each call, or no token if it
     /// is `None`.
     #[must_use]

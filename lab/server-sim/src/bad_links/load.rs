@@ -26,6 +26,7 @@ pub(super) struct Load {
     /// The total rate of the puts.
     pub(super) bytes_per_s: u64,
     pub(super) requests_per_s: u64,
+    pub(super) put_timeout: Duration,
     /// The position in `members` and the size of an additional put at the start.
     pub(super) large_put: Option<(usize, u64)>,
     /// The time at the start in which puts and reads may fail.
@@ -83,8 +84,9 @@ impl Load {
         let clients = clients.iter().cloned().zip(self.members.iter().copied());
         for (client, member) in clients.cycle().take_while(is_running) {
             let counts = began.elapsed() >= self.warm_up;
+            let writer = client.waiting_for(self.put_timeout);
             requests.spawn_local(async move {
-                let (put, read) = tokio::join!(client.put_padding(bytes), client.can_read());
+                let (put, read) = tokio::join!(writer.put_padding(bytes), client.can_read());
                 if let Err(status) = &put {
                     tracing::info!("a put at n{} has failed: {}", member + 1, status.message());
                 }

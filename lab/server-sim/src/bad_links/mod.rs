@@ -132,6 +132,7 @@ impl Trial<'_> {
             members: all_except(None),
             bytes_per_s: self.bytes_per_s * 2 / 3,
             requests_per_s: 5,
+            put_timeout: TIMEOUT,
             large_put: None,
             warm_up: Duration::ZERO,
         };
@@ -163,9 +164,14 @@ impl Trial<'_> {
                 let large_put = Some((self.victim, 8 * self.bytes_per_s));
                 Load { bytes_per_s: 100, large_put, ..usual }
             }
-            BadLinks::Overload => {
-                Load { bytes_per_s: 2 * self.bytes_per_s, requests_per_s: 10, ..usual }
-            }
+            BadLinks::Overload => Load {
+                bytes_per_s: 2 * self.bytes_per_s,
+                requests_per_s: 10,
+                // Longer than any wait for admission, so that the successes measure throughput.
+                // With a shorter timeout, the queue settles at that timeout, and chance decides.
+                put_timeout: Duration::from_secs(10),
+                ..usual
+            },
         }
     }
 
