@@ -79,5 +79,5 @@ fn q5_votes_and_quorums_can_be_changed_under_faults() {
     // One proposal in eight changes votes, and one in four changes quorums, so this many seeds
     // include both.
     let marks = [Mark::Joint, Mark::QuorumKept];
-    changing(seeds(&[6_018], 6_000..6_025), &marks, |plan| plan.cluster.members = 5);
+    changing(seeds(&[6_001], 6_000..6_025), &marks, |plan| plan.cluster.members = 5);
 }

@@ -32,9 +32,11 @@ fn f1_short_seeds_reach_all_common_situations_and_break_no_rule() {
     ];
     let mut marks = Coverage::default().missing();
     marks.retain(|mark| !rare.contains(mark));
-    replay(seeds(&[647, 207, 571, 678, 327, 211, 540, 267, 222, 255], 201..751), &marks, |seed| {
-        shortened(Plan::from_seed(seed), 6)
-    });
+    replay(
+        seeds(&[647, 207, 571, 678, 327, 211, 540, 267, 222, 255, 510], 201..751),
+        &marks,
+        |seed| shortened(Plan::from_seed(seed), 6),
+    );
 }
 
 #[test]

@@ -220,6 +220,12 @@ impl Replication<'_> {
         let has_hint = shared == Some(hint) && hint.index >= self.progress.match_index;
         let responds_to_last = prev.index == self.progress.next_index.previous();
         match &self.progress.state {
+            ProgressState::Replicate { .. }
+                if has_hint && self.progress.is_duplicate_rejection(hint.index, prev.index) =>
+            {
+                // Appends still arrive, so a probe would only wait behind them.
+                self.progress.on_response(self.now);
+            }
             // The rejected append is the latest one: a probe, or an empty append after the last
             // entry sent. All earlier appends have either arrived or been lost.
             ProgressState::Probe { .. } | ProgressState::Replicate { .. }
@@ -246,16 +252,15 @@ impl Replication<'_> {
     /// out of order. `have` is the follower's last matching entry, and `kept` is the last missing
     /// one. New entries continue to be sent meanwhile.
     fn on_gap(&mut self, have: EntryId, kept: EntryId) {
-        let next_index = self.progress.next_index;
+        let last_sent = self.progress.next_index.previous();
         let ProgressState::Replicate { gap, .. } = &mut self.progress.state else { return };
-        let timeout_us = self.options.heartbeat_interval_us;
-        let is_known = gap
-            .is_some_and(|gap| have.index < gap.end && self.now.since_us(gap.since) < timeout_us);
+        // The follower has buffered the appends behind a known gap.
+        let end = gap.filter(|gap| have.index < gap.end).map_or(kept.index, |gap| gap.end);
         // Entries that this stream has not sent yet are not part of a gap: the reply then refers to
         // an earlier stream.
-        let end = kept.index.min(next_index.previous());
-        if !is_known && have.index < end {
-            *gap = Some(Gap { end, filled: have.index, since: self.now });
+        let end = end.min(last_sent);
+        if have.index < end {
+            *gap = Some(Gap { end, filled: have.index });
             self.fill_gap(have, end);
         }
     }
@@ -277,6 +282,8 @@ impl Replication<'_> {
     /// Resending everything after `have` instead would duplicate the appends in flight, and each of
     /// the old appends would then be reported as another gap.
     fn fill_gap(&mut self, have: EntryId, end: Index) {
+        self.progress.on_response(self.now);
+        self.progress.retransmits_after(have.index, have.index);
         let first = have.index.next();
         let max_bytes = self.options.max_append_bytes;
         if let Some(entries) = self.log.recent_slice(first, max_bytes) {
@@ -298,8 +305,7 @@ impl Replication<'_> {
 
     fn note_gap(&mut self, filled: Index, end: Index) {
         if let ProgressState::Replicate { gap: Some(gap), .. } = &mut self.progress.state {
-            gap.filled = filled;
-            gap.end = end;
+            *gap = Gap { end, filled };
         }
     }
 

@@ -13,10 +13,11 @@
 //!
 //! An old unacknowledged append is not necessarily lost: on a slow link each append queues behind
 //! the earlier ones, and retransmission would only lengthen the queue. Loss is suspected only if
-//! the follower acknowledges no append at all for a while. The leader then probes with an empty
+//! the follower responds to no append at all for a while. The leader then probes with an empty
 //! append, and the reply shows which entries to retransmit.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use crate::replication::flow::{Flow, Sample};
 use crate::replication::read_ahead::ReadAhead;
@@ -80,9 +81,17 @@ pub(crate) struct Gap {
     pub(crate) end: Index,
     /// The index up to which the missing entries have been retransmitted.
     pub(crate) filled: Index,
-    /// The time at which the follower reported the missing entries. Further reports of the same
-    /// entries are ignored for one heartbeat interval.
-    pub(crate) since: Time,
+}
+
+/// The latest retransmission to a follower. Each append that was queued ahead of it reports the
+/// same loss again, for as long as the link's queue lasts.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Retransmission {
+    /// The index before the first retransmitted entry.
+    after: Index,
+    /// The `prev` indexes of the appends that may be queued ahead of it. The range ends at the
+    /// highest index that had been sent (`recover` in RFC 6582).
+    queued: RangeInclusive<Index>,
 }
 
 /// The mode in which the leader replicates to a follower.
@@ -142,15 +151,16 @@ pub(crate) struct Progress {
     pub(crate) flow: Flow,
     /// Whether the follower is [distant](crate::Options::distant_follower_us).
     pub(crate) is_distant: bool,
-    /// The time at which the follower last acknowledged an append or a snapshot chunk. The
+    /// The time at which the follower last responded to an append or a snapshot chunk. The
     /// retransmission timeout counts from here at the earliest.
     responded_at: Time,
-    /// The number of consecutive probes without an acknowledgement, capped at
+    /// The number of consecutive probes without a response, capped at
     /// `MAX_BACKOFF_DOUBLINGS`. Each doubles the retransmission timeout.
     retries: u32,
     /// The highest index that this leader has sent to the follower. Initially the index before
     /// `next_index`.
     sent_index: Index,
+    retransmission: Option<Retransmission>,
     /// Whether sending is paused until the follower's next response, because the transport's queue
     /// to the follower is full or a snapshot chunk could not be read.
     is_held: bool,
@@ -180,6 +190,7 @@ impl Progress {
             responded_at: now,
             retries: 0,
             sent_index: next_index.previous(),
+            retransmission: None,
             is_held: false,
             round_end: next_index.previous(),
             round_began: now,
@@ -256,7 +267,7 @@ impl Progress {
     }
 
     /// Restarts the retransmission timeout and resets its backoff.
-    fn on_response(&mut self, now: Time) {
+    pub(crate) fn on_response(&mut self, now: Time) {
         self.responded_at = now;
         self.retries = 0;
     }
@@ -270,8 +281,25 @@ impl Progress {
     /// Switches to the `Replicate` state, and resumes sending entries after `index`. The follower's
     /// log must match up to `index`, and no later append may be in flight.
     pub(crate) fn resume_after(&mut self, now: Time, index: Index) {
+        self.retransmits_after(index, self.next_index.previous());
         self.next_index = index.max(self.match_index).next();
         self.become_replicate(now);
+    }
+
+    /// Records that the entries after `index` are being sent again. The earlier appends with the
+    /// entries up to `settled` have either arrived or been lost.
+    pub(crate) fn retransmits_after(&mut self, index: Index, settled: Index) {
+        let queued = settled..=self.sent_index;
+        self.retransmission = Some(Retransmission { after: index, queued });
+    }
+
+    /// Whether a rejection may predate the latest retransmission, and so report a loss that is
+    /// already being repaired. The follower has the entries up to `have`, and has rejected the
+    /// append after `prev`. The reply to a pending probe counts: the retransmission may be lost.
+    pub(crate) fn is_duplicate_rejection(&self, have: Index, prev: Index) -> bool {
+        let answers_probe = self.retries > 0 && prev.next() == self.next_index;
+        let repairs = |it: &Retransmission| have <= it.after && it.queued.contains(&prev);
+        !answers_probe && self.retransmission.as_ref().is_some_and(repairs)
     }
 
     fn become_replicate(&mut self, now: Time) {
@@ -353,14 +381,13 @@ impl Progress {
     }
 
     /// Records that the follower lacks the snapshot data from byte `offset` on, and rewinds the
-    /// transfer to there. Ignores a report that is stale, or repeats one from the last
-    /// `timeout_us`.
-    pub(crate) fn chunks_missing(&mut self, now: Time, offset: u64, above: Index, timeout_us: u64) {
+    /// transfer to there, unless the report is stale or a duplicate.
+    pub(crate) fn chunks_missing(&mut self, now: Time, offset: u64, above: Index) {
         self.is_held = false;
         let ProgressState::Snapshot(stream) = &mut self.state else { return };
-        if stream.missing(now, offset, above, timeout_us) {
-            self.on_response(now);
-        }
+        stream.missing(offset, above);
+        // Even a duplicate shows that chunks still arrive, ahead of the retransmitted ones.
+        self.on_response(now);
     }
 
     /// Records that the caller dropped a snapshot chunk: rewinds the transfer, and pauses sending
@@ -459,8 +486,8 @@ impl Progress {
         }
     }
 
-    /// Whether the retransmission timeout has expired: a response is due, but nothing has been
-    /// acknowledged or probed for `timeout_us`.
+    /// Whether the retransmission timeout has expired: a response is due, but there has been no
+    /// response or probe for `timeout_us`.
     ///
     /// The timeout doubles with each probe, because a probe queues behind earlier messages.
     pub(crate) fn is_overdue(&self, now: Time, timeout_us: u64) -> bool {

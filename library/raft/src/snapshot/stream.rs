@@ -7,10 +7,10 @@
 //! ```
 //!
 //! A probe is a chunk without data. The leader sends one first, so that the follower reports which
-//! data it already has, and again whenever nothing has been acknowledged for a long time. The
+//! data it already has, and again whenever the follower has been silent for a long time. The
 //! follower stores chunks in order. It replies with the offset that it has stored, or with the
 //! offset from which chunks are missing. In the second case the stream rewinds to that offset
-//! (go-back-N), once for each loss.
+//! (go-back-N), and does so again only after a probe.
 
 use std::collections::VecDeque;
 
@@ -58,9 +58,9 @@ pub(crate) struct SnapshotStream {
     is_complete: bool,
     phase: Phase,
     asked_at: Time,
-    /// The offset that the follower last reported as missing, and the time of that report.
-    /// Duplicates of the report are ignored for a while.
-    last_missing: Option<(u64, Time)>,
+    /// The offset that the follower last reported as missing. Each chunk behind the lost one causes
+    /// the same report, so duplicates are ignored until the leader probes the follower.
+    last_missing: Option<u64>,
 }
 
 impl SnapshotStream {
@@ -104,6 +104,7 @@ impl SnapshotStream {
 
     pub(crate) fn probed(&mut self, now: Time) {
         self.asked_at = now;
+        self.last_missing = None;
         if self.phase == Phase::NeedsProbe {
             self.phase = Phase::Probing;
         }
@@ -145,6 +146,7 @@ impl SnapshotStream {
             return None;
         }
         self.acked_offset = self.acked_offset.max(offset);
+        self.last_missing = self.last_missing.filter(|&missing| missing >= offset);
         let mut acknowledged: Option<(usize, Sample)> = None;
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.end <= offset) {
             self.bytes -= chunk.bytes;
@@ -157,30 +159,20 @@ impl SnapshotStream {
         acknowledged
     }
 
-    /// Rewinds the stream to `offset`, from which the follower lacks data. Does nothing and returns
-    /// `false` if the report is stale, or repeats one from the last `timeout_us`.
-    pub(crate) fn missing(
-        &mut self,
-        now: Time,
-        offset: u64,
-        above: Index,
-        timeout_us: u64,
-    ) -> bool {
-        let is_old = self
-            .last_missing
-            .is_some_and(|(known, at)| known == offset && now.since_us(at) < timeout_us);
+    /// Rewinds the stream to `offset`, from which the follower lacks data, unless the report is
+    /// stale or a duplicate.
+    pub(crate) fn missing(&mut self, offset: u64, above: Index) {
         let goes_on = self.phase == Phase::Streaming && above == self.above;
-        if goes_on && (is_old || offset >= self.next_offset) {
-            return false;
+        if goes_on && (self.last_missing == Some(offset) || offset >= self.next_offset) {
+            return;
         }
-        self.last_missing = Some((offset, now));
+        self.last_missing = Some(offset);
         if goes_on && offset >= self.acked_offset {
             self.max_chunks = (self.chunks.len() / 2).max(1);
             self.rewind_to(offset);
         } else {
             self.begin_at(offset, above);
         }
-        true
     }
 
     /// Restarts the transfer at the byte `offset` that the follower reported, with only the changes

@@ -135,8 +135,7 @@ impl Replication<'_> {
                 self.progress.chunks_received(self.now, next_offset, above);
             }
             SnapshotReply::Missing { next_offset, above } => {
-                let timeout_us = self.options.heartbeat_interval_us;
-                self.progress.chunks_missing(self.now, next_offset, above, timeout_us);
+                self.progress.chunks_missing(self.now, next_offset, above);
             }
         }
     }

@@ -305,6 +305,20 @@ impl Rig {
         self.drain(server);
     }
 
+    /// Drops the oldest append or snapshot chunk that is in flight to the second server.
+    fn lose_oldest(&mut self) {
+        let oldest = self.events.iter().find(|(_, event)| {
+            let Event::Arrives(Envelope { to, message, .. }) = event else { return false };
+            *to == n(2)
+                && matches!(
+                    message,
+                    Message::AppendEntries { .. } | Message::InstallSnapshot { .. }
+                )
+        });
+        let key = *oldest.expect("a message is in flight").0;
+        self.events.remove(&key);
+    }
+
     fn run_for(&mut self, time_us: u64) {
         let end_us = self.now_us + time_us;
         while self.events.first_key_value().is_some_and(|(&(at_us, _), _)| at_us <= end_us) {
@@ -513,9 +527,11 @@ fn snapshot_is_sent_at_link_speed() {
     }
 }
 
-fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
+/// Returns a rig whose second server has just been reconnected by `link`, and needs a snapshot that
+/// takes five seconds to transmit.
+fn needing_snapshot(link: Link) -> Rig {
     let fast = Link::new(10_000, 50);
-    let mut rig = Rig::new([fast, Link::new(mib_per_s, round_trip_ms * 500), fast]);
+    let mut rig = Rig::new([fast, link, fast]);
     rig.links[1].is_cut = true;
     rig.nodes[0].on_unreachable(Time(rig.now_us), n(2));
     rig.drain(0);
@@ -526,9 +542,14 @@ fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
     rig.nodes[0].on_snapshot_taken(now, snapshot);
     rig.nodes[0].compact_log(applied);
     rig.drain(0);
-    // The snapshot takes five seconds to transmit.
-    rig.state_bytes = 5 * mib_per_s * MIB;
+    rig.state_bytes = 5 * link.bytes_per_s;
     rig.links[1].is_cut = false;
+    rig
+}
+
+fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
+    let mut rig = needing_snapshot(Link::new(mib_per_s, round_trip_ms * 500));
+    let applied = rig.leader().log().last_applied();
     let before_bytes = rig.links[1].sent_bytes;
     // The round trips of a heartbeat, an append probe and a snapshot probe, then the first chunk.
     let begins_us = Options::default().heartbeat_interval_us + 7 * round_trip_ms * 500;
@@ -608,4 +629,58 @@ fn lost_appends_are_retransmitted_only_once() {
     rig.run_until(3_000_000, |rig| rig.has_all(1));
     let again = rig.links[1].sent_bytes - before_bytes;
     assert!(again <= lost_bytes, "{again} bytes for {lost_bytes} that were lost");
+}
+
+/// Each append behind a lost one reports the loss again, for as long as the link's queue lasts.
+#[test]
+fn a_gap_before_a_long_queue_is_filled_once() {
+    let fast = Link::new(10_000, 50);
+    let mut rig = Rig::new([fast, Link::new(1, 500), fast]);
+    let before_bytes = rig.links[1].sent_bytes;
+    for _ in 0..15 {
+        rig.propose(1);
+    }
+    rig.lose_oldest();
+    rig.run_until(30_000_000, |rig| rig.has_all(1));
+    rig.run_for(10_000_000);
+    assert_eq!((rig.links[1].sent_bytes - before_bytes) / rig.value.len() as u64, 16);
+}
+
+/// Probes accumulate in a stalled queue, and all of them then report the same loss.
+#[test]
+fn queued_probes_cause_one_retransmission() {
+    let fast = Link::new(10_000, 50);
+    let mut rig = Rig::new([fast, Link::new(1, 500), fast]);
+    let before_bytes = rig.links[1].sent_bytes;
+    rig.links[1].free_at_us = rig.now_us + 5_000_000;
+    rig.propose(1);
+    rig.lose_oldest();
+    rig.run_for(10_000_000);
+    assert!(rig.has_all(1));
+    assert_eq!((rig.links[1].sent_bytes - before_bytes) / rig.value.len() as u64, 2);
+}
+
+#[test]
+fn a_lost_retransmission_is_repeated() {
+    let fast = Link::new(10_000, 50);
+    let mut rig = Rig::new([fast, Link::new(1, 500), fast]);
+    rig.propose(1);
+    for _ in 0..3 {
+        rig.lose_oldest();
+        let before_bytes = rig.links[1].sent_bytes;
+        rig.run_until(1_000_000, |rig| rig.links[1].sent_bytes > before_bytes);
+    }
+    rig.run_until(100_000, |rig| rig.has_all(1));
+}
+
+/// The follower discards the chunks behind a lost one, and each of them reports the loss.
+#[test]
+fn a_snapshot_goes_back_once_for_a_lost_chunk() {
+    let mut rig = needing_snapshot(Link::new(4, 500));
+    let before_bytes = rig.links[1].sent_bytes;
+    rig.run_until(1_000_000, |rig| rig.links[1].waiting_bytes > 0);
+    let discarded_bytes = rig.links[1].waiting_bytes;
+    rig.lose_oldest();
+    rig.run_until(60_000_000, |rig| rig.has_all(1));
+    assert_eq!(rig.links[1].sent_bytes - before_bytes, rig.state_bytes + discarded_bytes);
 }

@@ -16,7 +16,7 @@
 //! (see [`crate::proposal::forward_dedup`]). An old attempt is not necessarily lost: on a slow link
 //! it may be queued behind others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, Term, Time};
@@ -80,6 +80,9 @@ pub(crate) struct PendingProposals {
     /// The number of consecutive queries to the leader about lost writes, since the oldest attempt
     /// was last applied. It determines the backoff of those queries.
     retries: u32,
+    /// The attempts that have been resent since the latest query. Earlier queries may still be
+    /// queued ahead of these copies, and will report the same attempts as missing.
+    resent: BTreeSet<u64>,
     /// The highest term of any applied entry.
     applied_term: Term,
 }
@@ -131,6 +134,7 @@ impl PendingProposals {
             offered_bytes: 0,
             silent_since: Time(0),
             retries: 0,
+            resent: BTreeSet::new(),
             applied_term: Term(0),
         }
     }
@@ -288,6 +292,7 @@ impl PendingProposals {
             return Vec::new();
         }
         (self.silent_since, self.retries) = (now, self.retries + 1);
+        self.resent.clear();
         let is_of_term = |&(_, request): &(&u64, &RequestId)| {
             let stage = self.writes.get(request).map(|write| write.stage);
             matches!(stage, Some(Stage::Proposed { term: offered_in, .. }) if offered_in == term)
@@ -305,6 +310,7 @@ impl PendingProposals {
             let Some(write) = self.writes.get_mut(&request) else { continue };
             if let Stage::Proposed { term: offered_in, is_repeated, .. } = &mut write.stage
                 && *offered_in == term
+                && self.resent.insert(number)
             {
                 *is_repeated = true;
                 repeated.push(Attempt { request, number, command: write.command.clone() });

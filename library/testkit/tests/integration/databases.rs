@@ -147,7 +147,7 @@ fn violation(mistake: Mistake) -> Violation {
 
 #[test]
 fn a_correct_database_passes() {
-    let report = simulation(None).run(seeds(5));
+    let report = simulation(None).run(seeds(6));
     let counts = [report.crashes, report.power_losses, report.snapshots_installed, report.retries];
     assert!(counts.iter().all(|&count| count >= 5), "{report:?}");
 }

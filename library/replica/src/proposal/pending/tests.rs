@@ -108,6 +108,16 @@ fn unsent_write_gets_a_new_attempt_unless_it_was_a_retransmission() {
 }
 
 #[test]
+fn queued_probes_cause_one_retransmission() {
+    let mut writes = one_write();
+    writes.offer(Time(0), Term(2), usize::MAX);
+    for _ in 0..2 {
+        let probes = [(); 3].map(|()| writes.ask(writes.next_probe(AFTER_US), Term(2), AFTER_US));
+        assert_eq!(probes.map(|missing| writes.repeat(Term(2), &missing).len()), [1, 0, 0]);
+    }
+}
+
+#[test]
 fn an_attempt_is_repeated_to_the_leader_of_its_term_only() {
     let mut writes = one_write();
     writes.offer(Time(0), Term(2), usize::MAX);
