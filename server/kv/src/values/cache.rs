@@ -1,16 +1,20 @@
 //! A cache of values that were recently read from value files.
 //!
-//! The cache has two generations. When the young generation is full, it replaces the old
-//! generation, whose entries are evicted. A hit in the old generation moves the value to the young
-//! generation. This approximates LRU without a linked list.
+//! The cache has two generations. When a miss finds the young generation full or a minute old, that
+//! generation replaces the old one, whose entries are evicted. A hit in the old generation moves
+//! the value to the young generation. This approximates LRU without a linked list.
 
 use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_store::ValueRef;
 
 /// Memory overhead of a cache entry, in addition to its value.
 const ENTRY_BYTES: usize = 128;
+/// Maximum age of the young generation. Without this limit, overwritten values would slowly fill
+/// the cache even of a tiny database, which looks like a memory leak.
+const GENERATION_AGE: Duration = Duration::from_mins(1);
 
 #[expect(
     clippy::disallowed_types,
@@ -26,6 +30,8 @@ pub struct ValueCache {
     old: Generation,
     young_bytes: usize,
     old_bytes: usize,
+    /// The time of the first call to `expire` in the young generation.
+    young_since: Option<Duration>,
 }
 
 impl ValueCache {
@@ -66,12 +72,24 @@ impl ValueCache {
             return;
         }
         if self.young_bytes + bytes > max_bytes {
-            self.old = std::mem::take(&mut self.young);
-            self.old_bytes = std::mem::take(&mut self.young_bytes);
+            self.rotate();
         }
         if self.young.insert(reference, value).is_none() {
             self.young_bytes += bytes;
         }
+    }
+
+    /// Evicts the old generation if the young one is a minute old. `now` is a monotonic time.
+    pub fn expire(&mut self, now: Duration) {
+        if now >= *self.young_since.get_or_insert(now) + GENERATION_AGE {
+            self.rotate();
+        }
+    }
+
+    fn rotate(&mut self) {
+        self.young_since = None;
+        self.old = std::mem::take(&mut self.young);
+        self.old_bytes = std::mem::take(&mut self.young_bytes);
     }
 }
 
@@ -95,5 +113,18 @@ mod tests {
         assert!(cache.get(reference(0)).is_some());
         cache.resize(3_000);
         assert!(cache.size_bytes() <= 3_000);
+    }
+
+    #[test]
+    fn unused_values_do_not_accumulate() {
+        let value = Bytes::from(vec![7; 1_000]);
+        let reference = |main| ValueRef::new(Revision { main, sub: 0 }, &value);
+        let mut cache = ValueCache::new(usize::MAX);
+        for second in 0..600 {
+            cache.expire(Duration::from_secs(second));
+            cache.insert(reference(second.cast_signed()), value.clone());
+            assert!(cache.get(reference(0)).is_some());
+            assert!(cache.size_bytes() <= 123 * (ENTRY_BYTES + value.len()));
+        }
     }
 }

@@ -158,7 +158,7 @@ struct Accepted {
 
 impl AcceptedTokens {
     pub(crate) fn new(idle_time: Duration) -> AcceptedTokens {
-        AcceptedTokens { idle_time, by_text: Mutex::default() }
+        AcceptedTokens { idle_time, by_text: Mutex::new(TokenCache::new(idle_time)) }
     }
 
     pub(crate) fn idle_time(&self) -> Duration {

@@ -36,6 +36,8 @@ struct Shared {
     member: Member<Kv>,
     runtime: Handle,
     cache: Mutex<ValueCache>,
+    /// The origin of the cache's clock.
+    started: tokio::time::Instant,
     blocked: Arc<Semaphore>,
     failures: Mutex<LogThrottle>,
 }
@@ -48,6 +50,7 @@ impl ValueReader {
             member,
             runtime: Handle::current(),
             cache,
+            started: tokio::time::Instant::now(),
             blocked,
             failures: Mutex::default(),
         }))
@@ -120,7 +123,9 @@ impl ValueReader {
     }
 
     fn remember(&self, stored: &StoredValue, value: Bytes) -> Bytes {
-        self.cache().insert(stored.reference, value.clone());
+        let mut cache = self.cache();
+        cache.expire(self.0.started.elapsed());
+        cache.insert(stored.reference, value.clone());
         value
     }
 

@@ -77,7 +77,8 @@ impl Jwt {
     pub fn new(settings: &JwtSettings) -> Result<Jwt, TlsError> {
         let method = settings.method;
         let ttl = settings.ttl;
-        Ok(Jwt { method, key: Key::read(settings)?, ttl, checked: Mutex::default() })
+        let checked = Mutex::new(TokenCache::new(ttl));
+        Ok(Jwt { method, key: Key::read(settings)?, ttl, checked })
     }
 
     /// Issues a token for the user `name` at auth revision `revision`. Returns `None` if this
