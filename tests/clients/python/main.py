@@ -333,14 +333,16 @@ async def check_cut_off(client):
         await client.put(key, b"")
 
     watching = asyncio.create_task(watch())
+    # A failed watch must fail the program, not leave it waiting for the next key.
+    watching.add_done_callback(keys.put_nowait)
     for number in range(150):
         if number % 50 == 0:
             await kill_leader()
-            assert await keys.get() == b"cut/first"
+            assert await keys.get() == b"cut/first", watching
         began = time.monotonic()
         await retry(put, b"cut/%d" % number)
         longest = max(longest, time.monotonic() - began)
-        assert await keys.get() == b"cut/%d" % number
+        assert await keys.get() == b"cut/%d" % number, watching
         await asyncio.sleep(0.1)
     assert longest < 3 and not watching.done(), longest
     print(

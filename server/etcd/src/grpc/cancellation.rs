@@ -1,30 +1,57 @@
 //! Cancels a call at its deadline (`grpc-timeout`), and a stream when this member has lost its
 //! leader, so that the client moves to another member.
 
-use std::pin::Pin;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Bytes, HttpBody};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Frame;
 use tenure_api::ApiError;
 use tenure_service::LeaderLoss;
-use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
-use tonic::Status;
+use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 use tonic::body::Body;
+use tonic::{Status, Streaming};
 
 use crate::grpc::framing::Messages;
+use crate::methods::is_leader_stream;
 
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// Maximum number of digits in a `grpc-timeout` value.
 const MAX_DIGITS: usize = 8;
+/// Maximum time for which the refusal of a stream waits for the stream's first message.
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Whether the client wants a call to fail with [`ApiError::NoLeader`] if there is no leader.
 pub(crate) fn requires_leader(headers: &HeaderMap) -> bool {
     headers.get(HAS_LEADER).is_some_and(|value| value == "true")
+}
+
+/// Responds with `status` to a call that is not executed.
+///
+/// A stream is refused only after its first message. If Python's `grpc.aio` fails to send that
+/// message, it reports `INTERNAL` instead of the status, and the application does not resume the
+/// stream (`findings/grpc-aio-loses-early-stream-status.sh`).
+pub(crate) async fn refuse(
+    request: Request<impl HttpBody>,
+    status: Status,
+) -> Result<Response<Body>, Infallible> {
+    if is_leader_stream(request.uri().path()) {
+        let mut body = pin!(request.into_body());
+        let _ = timeout(FIRST_MESSAGE_TIMEOUT, poll_fn(|cx| body.as_mut().poll_frame(cx))).await;
+    }
+    Ok(status.into_http())
+}
+
+/// Like [`refuse`], for the handler of a stream. Returns `status`.
+pub(crate) async fn refuse_stream<T>(mut requests: Streaming<T>, status: Status) -> Status {
+    let _ = timeout(FIRST_MESSAGE_TIMEOUT, requests.message()).await;
+    status
 }
 
 /// The conditions under which a call is cancelled: a deadline, the loss of the leader, or both.
@@ -208,7 +235,6 @@ mod tests {
     use tenure_runtime::Leadership;
     use tokio::sync::mpsc::{Sender, channel};
     use tokio::sync::watch;
-    use tokio::time::timeout;
     use tonic::Code;
     use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
@@ -259,12 +285,29 @@ mod tests {
     }
 
     async fn next(body: &mut Body) -> Result<Frame<Bytes>, Status> {
-        std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await.expect("a frame")
+        poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await.expect("a frame")
     }
 
     async fn status(body: &mut Body) -> Status {
         let trailers = next(body).await.expect("no reset").into_trailers().expect("trailers");
         Status::from_header_map(&trailers).expect("a status")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_is_refused_after_its_first_message_or_a_timeout() {
+        for (sends, wait) in [(true, Duration::ZERO), (false, FIRST_MESSAGE_TIMEOUT)] {
+            let (sender, data) = channel::<Result<Bytes, Status>>(1);
+            let body = axum::body::Body::from_stream(ReceiverStream::new(data));
+            let request =
+                Request::post(crate::methods::KEEP_ALIVE).body(body).expect("it is valid");
+            if sends {
+                sender.try_send(Ok(vec![0; 5].into())).expect("within the limit");
+            }
+            let began = Instant::now();
+            let Ok(response) = refuse(request, ApiError::Draining.into()).await;
+            let status = Status::from_header_map(response.headers()).expect("a status");
+            assert_eq!((status.code(), began.elapsed()), (Code::Unavailable, wait));
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -28,7 +28,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 
 use crate::auth::{CommonName, Credentials, identify, is_anybody, note_user};
 use crate::convert::to_status;
-use crate::grpc::cancellation::Cancellation;
+use crate::grpc::cancellation::{Cancellation, refuse};
 use crate::grpc::chunked_body;
 use crate::grpc::compat;
 use crate::grpc::oversize;
@@ -159,7 +159,9 @@ impl Services {
         if let Some(name) = &common_name {
             request.extensions_mut().insert(CommonName(name.clone()));
         }
-        let mut call = if is_anybody(&self.handle.service, request.headers()) {
+        let mut call: Call = if let Err(status) = &cancellation {
+            Box::pin(refuse(request, status.clone()))
+        } else if is_anybody(&self.handle.service, request.headers()) {
             if common_name.is_some()
                 && let Some(user) =
                     Credentials::new(request.headers(), common_name).certificate_user()
@@ -183,12 +185,8 @@ impl Services {
                 chunked_body::unfold(response)
             };
             let response = match cancellation {
-                Ok(None) => reply.await,
+                Ok(None) | Err(_) => reply.await,
                 Ok(Some(cancellation)) => cancellation.apply(reply).await,
-                Err(status) => {
-                    drop(reply);
-                    status.into_http()
-                }
             };
             Ok(match counted {
                 Some(call) => call.respond(response),
@@ -221,7 +219,7 @@ impl Services {
         match identify(&self.handle.service, request.uri().path(), &credentials).await {
             Ok(Some(caller)) => drop(request.extensions_mut().insert(Arc::new(caller))),
             Ok(None) => {}
-            Err(status) => return Ok(status.into_http()),
+            Err(status) => return Box::pin(refuse(request, status)).await,
         }
         self.call(service, request).await
     }

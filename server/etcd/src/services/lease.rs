@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::auth::Credentials;
 use crate::convert::to_status;
+use crate::grpc::cancellation::refuse_stream;
 use crate::grpc::session;
 use crate::handle::Handle;
 use crate::methods::KEEP_ALIVE;
@@ -63,12 +64,13 @@ impl LeaseService {
         Ok(Response::new(pb::LeaseRevokeResponse { header: Some(revoked.header()) }))
     }
 
-    #[expect(clippy::unused_async, reason = "all handlers have the same signature")]
     pub(crate) async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>>, Status> {
-        self.handle.admit(&request)?;
+        if let Err(status) = self.handle.admit(&request) {
+            return Err(refuse_stream(request.into_inner(), status).await);
+        }
         let (responses, stream) = mpsc::channel(MAX_RESPONSES);
         let renewing = KeepAliveStream {
             handle: self.handle.clone(),

@@ -27,6 +27,7 @@ use tonic_prost::ProstCodec;
 use self::stream::WatchStream;
 use crate::auth::Credentials;
 use crate::convert::{rejected, set_error};
+use crate::grpc::cancellation::refuse_stream;
 use crate::grpc::compat;
 use crate::handle::Handle;
 
@@ -71,10 +72,14 @@ impl WatchServer {
         request: Request<Streaming<pb::WatchRequest>>,
         is_compressed: bool,
     ) -> Result<WatchStream, Status> {
-        self.handle.admit(&request)?;
+        if let Err(status) = self.handle.admit(&request) {
+            return Err(refuse_stream(request.into_inner(), status).await);
+        }
         // Fail unless this member has caught up since its start. Otherwise a watch from the current
         // revision would receive old events while the member catches up.
-        self.handle.state().await?;
+        if let Err(status) = self.handle.state().await {
+            return Err(refuse_stream(request.into_inner(), status).await);
+        }
         let (stream, responses) = self.handle.service.watches().open();
         let credentials = Credentials::from_request(&request);
         let reading = read(
