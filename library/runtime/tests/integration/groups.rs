@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -187,7 +185,9 @@ async fn long_snapshots_and_commands_hold_up_no_other_group() {
     propose_until_compacted(&free.unwrap(), true).await;
 }
 
-fn allocated_bytes(path: &Path) -> u64 {
+#[cfg(target_os = "linux")]
+fn allocated_bytes(path: &std::path::Path) -> u64 {
+    use std::os::unix::fs::MetadataExt;
     let below =
         path.read_dir().into_iter().flatten().flatten().map(|entry| allocated_bytes(&entry.path()));
     path.metadata().map_or(0, |file| file.blocks() * 512) + below.sum::<u64>()
@@ -222,10 +222,10 @@ async fn fifty_groups_take_one_port_sixteen_threads_and_250_mebibytes() {
         assert_eq!(propose(member, amount).await, amount);
     }
     // The threads that have started on demand end when they are idle.
-    let threads = || Path::new("/proc/self/task").read_dir().unwrap().count();
+    let threads = || std::fs::read_dir("/proc/self/task").unwrap().count();
     eventually(async || (threads() <= 16).then_some(())).await;
     let bytes = allocated_bytes(cluster.directory.path());
     assert!(bytes <= 250 << 20, "{} MiB", bytes >> 20);
-    let descriptors = Path::new("/proc/self/fd").read_dir().unwrap().count();
+    let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().count();
     assert!(descriptors <= 6 * 50, "{descriptors} descriptors");
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::{ROOT, Site};
 use crate::cluster::DEFAULT_TIMEOUT;
 use crate::eventually;
+#[cfg(target_os = "linux")]
 use crate::metrics::reaches;
 
 /// Waits until the last line of a file has `call`, and returns all lines.
