@@ -111,7 +111,8 @@ class Namespace:
         self.keep_logs()
         state = self.kubectl("get", "pods,pvc,jobs,events", "--output=wide")
         (self.logs / "state").write_text(state)
-        self.kubectl("delete", "statefulsets,cronjobs,jobs", "--all", "--wait=false")
+        # The garbage collector would delete the pods with their own grace period of an hour.
+        self.kubectl("delete", "statefulsets,cronjobs,jobs", "--all", "--cascade=orphan")
         self.kubectl("delete", "pods", "--all", "--grace-period=1", "--wait=false")
         self.kubectl("delete", "namespace", self.name, "--wait=false", "--ignore-not-found")
         wait_for("the deletion of all pods", lambda: not self.all_pods())

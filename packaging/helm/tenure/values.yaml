@@ -93,7 +93,7 @@ rbac:
 # Settings of the members' pods.
 #
 # A member usually stops within seconds. If its stop would cost the quorum, it keeps running for up
-# to this long.
+# to this long. So does one of the extraContainers, if it ignores SIGTERM.
 terminationGracePeriodSeconds: 3600
 # By default, members prefer to run on different nodes.
 affinity: {}
