@@ -26,6 +26,8 @@ TIMED_PREFIXES = (
     "TestRobustness",
     "TestCtlV3AuthFromKeyPerm",
     "TestCtlV3AuthCertCNWithWithConcurrentOperation",
+    # These count the cancelled watches without waiting for etcdctl to exit.
+    "TestV3Metrics",
 )
 # The suites use fixed ports, and may leave processes behind. A user namespace needs no root.
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"]
