@@ -2,18 +2,20 @@
 
 import json
 import random
+import time
 
 import pytest
 
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import eventually
 
+# An emulated leader is slow.
+ELECTION_TIMEOUT_SECONDS = 10
 FLAGS = [
     # A member that misses one call of `write` needs a snapshot.
     "--snapshot-count=10",
     "--snapshot-catchup-entries=1",
-    # An emulated leader is slow.
-    "--election-timeout=10000",
+    f"--election-timeout={ELECTION_TIMEOUT_SECONDS * 1000}",
 ]
 
 
@@ -55,6 +57,8 @@ def test_snapshot_transfer(sandbox, arm64, sender_is_arm64):
     check_equal_states(cluster, keys=30)
 
     receiver.kill()
+    # The leader keeps its log for a follower that has responded recently.
+    time.sleep(2 * ELECTION_TIMEOUT_SECONDS)
     write(sender, "missed")
     cluster.start()
     assert receiver.metrics()["tenure_snapshots_installed_total"] >= 1
