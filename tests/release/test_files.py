@@ -45,6 +45,13 @@ def test_archive_has_notices(downloads):
     assert "\naws-lc-sys " in (downloads.unpacked / "THIRD-PARTY-NOTICES").read_text()
 
 
+def test_archive_has_the_documentation(downloads):
+    """The changelog's links to the documentation work in the unpacked archive."""
+    links = re.findall(r"\]\((docs/[^)#]+)", (downloads.unpacked / "CHANGELOG.md").read_text())
+    assert links
+    assert [link for link in links if not (downloads.unpacked / link).exists()] == []
+
+
 def test_sbom_lists_the_linked_crates(downloads):
     """The SBOM has each crate of the third-party notices, and no test framework."""
     components = json.loads(downloads.sbom.read_text())["components"]

@@ -32,7 +32,7 @@ def test_cluster_on_one_machine(sandbox, dist, form):
     """The installation guide gives three serving members within two minutes."""
     [machine] = boot(sandbox, dist, 1)
     steps = [scripts(INSTALL, it)[0] for it in ("Downloads", HEADINGS[form], "Start a cluster")]
-    printed = machine.shell("".join(steps), timeout=MAX_SECONDS)
+    printed = machine.shell("".join(steps) + "kill $!", timeout=MAX_SECONDS)
     assert printed.count(", started, ") == 3
     assert printed.endswith("greeting\nhello")
 

@@ -135,10 +135,10 @@ fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String
          \n\
          {members}\n\
          \n\
-         In another shell:\n\
+         In another shell (etcdctl works too):\n\
          \n  \
          export ETCDCTL_ENDPOINTS={endpoints}\n  \
-         etcdctl put greeting hello\n  \
+         {tenure} put greeting hello\n  \
          {tenure} get greeting\n  \
          {tenure} status -w table\n\
          \n\
