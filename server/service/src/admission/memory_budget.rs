@@ -151,7 +151,9 @@ pub struct Client {
     origin: ClientId,
     address: Address,
     free_bytes: usize,
-    reserved_bytes: AtomicUsize,
+    /// The client's total. Its lock is held until the shared total is updated too: otherwise a
+    /// release could subtract bytes there before another thread has added them.
+    reserved_bytes: Mutex<usize>,
     evicted: Notify,
     /// The signal that an operator wants the connection closed.
     disconnected: Notify,
@@ -341,7 +343,11 @@ impl Client {
 
     /// The number of bytes that are reserved for this client.
     pub fn reserved(&self) -> usize {
-        self.reserved_bytes.load(Ordering::Relaxed)
+        *self.lock()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, usize> {
+        self.reserved_bytes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reserves `bytes` more for this client. This succeeds if the budget has room, or will have
@@ -365,17 +371,17 @@ impl Client {
     /// Charges `bytes` more to this client without checking any limit. Returns this client's new
     /// total, and the new total that all clients have charged to the shared budget.
     fn count(&self, bytes: usize) -> (usize, usize) {
-        let before = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let own = before + bytes;
-        let counted = self.beyond_free(before, own);
-        (own, self.all.reserved_bytes.fetch_add(counted, Ordering::Relaxed) + counted)
+        let mut own = self.lock();
+        let counted = self.beyond_free(*own, *own + bytes);
+        *own += bytes;
+        (*own, self.all.reserved_bytes.fetch_add(counted, Ordering::Relaxed) + counted)
     }
 
     fn release(&self, bytes: usize) {
-        let before = self.reserved_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.all
-            .reserved_bytes
-            .fetch_sub(self.beyond_free(before - bytes, before), Ordering::Relaxed);
+        let mut own = self.lock();
+        let counted = self.beyond_free(*own - bytes, *own);
+        *own -= bytes;
+        self.all.reserved_bytes.fetch_sub(counted, Ordering::Relaxed);
     }
 
     /// Returns how much of a growth in this client's usage, from `from` to `to` bytes, counts

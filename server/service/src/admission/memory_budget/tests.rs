@@ -114,3 +114,20 @@ fn a_host_is_an_ipv4_address_or_an_ipv6_prefix() {
     assert_eq!(host("[::ffff:10.0.0.1]:1"), Some([10, 0, 0, 1].into()));
     assert_eq!(RemoteAddr::Local.host(), None);
 }
+
+#[test]
+fn concurrent_requests_of_one_connection_never_make_the_total_negative() {
+    let all = Arc::new(MemoryBudget::default());
+    let client = client(&all, 1);
+    std::thread::scope(|threads| {
+        for _ in 0..2 {
+            threads.spawn(|| {
+                for _ in 0..500_000 {
+                    client.take(FREE_BYTES).expect("the budget has room");
+                    client.release(FREE_BYTES);
+                    assert!(all.usage().used <= FREE_BYTES);
+                }
+            });
+        }
+    });
+}
