@@ -3,7 +3,7 @@
 //! Among random faults, nobody can say which member should lead. So the healed cluster is taken
 //! through a few situations in which that is clear.
 
-use tenure_raft::Term;
+use tenure_raft::{Term, Time};
 use tenure_replica::{LeaderPlacement, MemberChange};
 use tenure_sim_cluster::Slowdown;
 
@@ -104,6 +104,12 @@ impl PlacementTest {
     /// Checks the stage that has ended, and begins the next one, if any.
     fn next_stage(&mut self, world: &mut World) -> Option<()> {
         let leader = quiescence::agreed_leader(world)?;
+        // A transfer in progress has no term yet, so it would hide an election from the test below.
+        let node = world.members[leader].process.as_ref()?.replica.node();
+        let is_transferring = node.transfer_duration_us(Time(u64::MAX)) > 0;
+        if is_transferring {
+            return None;
+        }
         let now = Counts::from_world(world);
         let before = std::mem::replace(&mut self.before, now);
         if now.term.0 != before.term.0 + now.transfers - before.transfers {
