@@ -76,6 +76,8 @@ def test_package_has_the_binary_of_the_archive(sandbox, downloads):
     assert output(*field, "Architecture") == downloads.architecture
     assert int(re.search(r"libc6 \(>= 2\.(\d+)", output(*field, "Depends"))[1]) <= 28
     run("dpkg-deb", "--extract", downloads.package, sandbox.path)
+    run("dpkg-deb", "--control", downloads.package, sandbox.path / "DEBIAN")
+    assert "usr/bin/tenure: OK" in output("md5sum", "--check", "DEBIAN/md5sums", cwd=sandbox.path)
     assert filecmp.cmp(sandbox.path / "usr/bin/tenure", downloads.binary, shallow=False)
     assert (sandbox.path / "usr/share/man/man1/tenure-serve.1.gz").exists()
 
