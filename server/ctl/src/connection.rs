@@ -229,8 +229,9 @@ fn unreachable_message(failures: &[String]) -> String {
     let lines = failures.join("\n  ");
     format!(
         "no endpoint answers\n  {lines}\n\
-         Is a member running there? `tenure dev` starts three on this machine; \
-         --endpoints or TENURE_ENDPOINTS names other ones."
+         Is a member running there? --endpoints or TENURE_ENDPOINTS selects other endpoints.\n\
+         `tenure dev` starts three members on this machine; by default, the first one listens on \
+         127.0.0.1:22379."
     )
 }
 
