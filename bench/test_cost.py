@@ -1,4 +1,4 @@
-"""Guards the cost of a request against regressions. Needs the release build for x86-64."""
+"""Guards the cost of a request. Needs the release build for x86-64, and an idle machine."""
 
 import json
 

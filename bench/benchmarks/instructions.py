@@ -1,8 +1,8 @@
 """Instructions and allocations per request, under Valgrind.
 
 The counts are the sums for three members. Unlike CPU time, they hardly depend on the machine's
-speed or load. They leave out the kernel and checkpoints. The members' profiles stay in
-target/instructions, for callgrind_annotate.
+speed, but those of single requests rise on a busy machine. They leave out the kernel and
+checkpoints. The members' profiles stay in target/instructions, for callgrind_annotate.
 """
 
 import json
