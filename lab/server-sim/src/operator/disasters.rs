@@ -14,7 +14,7 @@ use super::recovery::{BOOTSTRAP_TIME, RecoveryOperator};
 use super::{
     announce, await_rejection, despite_faults, let_members_meet, replace, start, stop, wipe,
 };
-use crate::cluster::TIMEOUT;
+use crate::cluster::{LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
 use crate::coverage::Event;
 use crate::plan::{Disaster, Feature};
 use crate::server::{DATA_DIR, Server};
@@ -190,6 +190,14 @@ impl RecoveryOperator {
         servers[0].force_new_cluster.set(false);
         servers[0].start();
         sleep(TIMEOUT).await;
+        // A process of a declared cluster polls its peers before it starts its member.
+        let started = async {
+            while servers[0].record().is_some_and(|record| record.was_forced) {
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        let what = "a start without --force-new-cluster";
+        cluster.report.within(LIVENESS_BOUND, "advice-works", what, started).await;
         self.force(&servers[0]).await;
         self.grow(servers).await;
     }
