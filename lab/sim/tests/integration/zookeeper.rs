@@ -22,6 +22,8 @@ fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     (plan.cluster.members, plan.faults_us, plan.clients.count, plan.zookeeper_clients) =
         (3, 2 * LASTS_US, 0, 0);
     plan.rules_off.push("calm");
+    // An operator's transfer to a stalled member delays renewals by an election timeout (ADR 44).
+    plan.cluster.faults.transfer_us = None;
     let mut run = Run::new(plan);
     for client in 0..3 {
         let action = ZooKeeperAction::Connect(TIMEOUT_MS);
