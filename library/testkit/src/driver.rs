@@ -31,6 +31,8 @@ const REQUEST_INTERVAL_US: u64 = 10_000;
 
 enum Event {
     Request,
+    /// Ends the random rollbacks, and begins to upgrade all machines.
+    EndRollbacks,
     /// Restarts this machine on the new release, and schedules the same for the next machine.
     Upgrade(usize),
 }
@@ -67,7 +69,7 @@ pub(crate) fn run(
     cluster.start_founders();
     cluster.schedule(0, Event::Request);
     if is_upgrade {
-        cluster.schedule(ROLLBACKS_END_US, Event::Upgrade(0));
+        cluster.schedule(ROLLBACKS_END_US, Event::EndRollbacks);
     }
     play_until(&mut cluster, FAULTS_BEGIN_US)?;
     cluster.begin_faults();
@@ -184,8 +186,17 @@ impl Workload for Driver<'_> {
     fn on_event(cluster: &mut Cluster<Self>, event: Event) {
         match event {
             Event::Request => send_request(cluster),
-            Event::Upgrade(machine) if machine < cluster.members.len() => {
+            Event::EndRollbacks => {
                 cluster.workload.may_roll_back = false;
+                // The feature level does not wait for a process outside the configuration. If that
+                // process were added later with the old release, it would have to stop.
+                let members = cluster.committed_members();
+                for machine in (0..cluster.members.len()).filter(|it| !members.contains(it)) {
+                    cluster.crash(machine, Crash::Process);
+                }
+                Self::on_event(cluster, Event::Upgrade(0));
+            }
+            Event::Upgrade(machine) if machine < cluster.members.len() => {
                 cluster.crash(machine, Crash::Process);
                 let in_us = cluster.workload.random.below(3 * ELECTION_TIMEOUT_US);
                 cluster.schedule(in_us, Event::Upgrade(machine + 1));
