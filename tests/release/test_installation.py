@@ -1,14 +1,14 @@
 """Follows the documentation on a clean Debian, which has no Rust, compiler or internet access."""
 
-import re
 import shutil
 import time
 
 import pytest
 
 from tests.harness import programs
-from tests.harness.processes import ROOT, run
+from tests.harness.processes import run
 from tests.harness.waiting import eventually
+from tests.release.guides import scripts
 from tests.release.machines import boot
 
 pytestmark = [pytest.mark.root, pytest.mark.parametrize("form", ["archive", "package"])]
@@ -18,14 +18,6 @@ DEPLOY = "docs/operate/deploy.md"
 HEADINGS = {"archive": "The archive", "package": "The Debian package"}
 # The time from the first command to a serving cluster.
 MAX_SECONDS = 120
-
-
-def scripts(page, heading):
-    """Returns the shell blocks of a section."""
-    section = (ROOT / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
-    assert blocks, f"{page} has no commands under {heading!r}"
-    return blocks
 
 
 def test_cluster_on_one_machine(sandbox, dist, form):

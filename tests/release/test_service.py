@@ -6,6 +6,7 @@ import pytest
 
 from tests.harness.processes import CommandFailed
 from tests.harness.waiting import eventually
+from tests.release.guides import scripts
 from tests.release.machines import boot
 
 pytestmark = pytest.mark.root
@@ -62,6 +63,18 @@ def test_timer_replays_the_backup(machine):
     machine.shell("systemctl enable --now tenure-backup-verify.timer")
     machine.shell("systemctl start tenure-backup-verify")
     assert list(machine.root.glob("srv/backup/*/replay-*-1"))
+
+
+def test_restore_script_stops_a_running_member(machine):
+    """If the operator has not stopped the member, it does not go on serving the moved directory."""
+    blocks = scripts("docs/operate/backup.md", "Continuous backup")
+    [script] = [block for block in blocks if "/var/lib/tenure.new" in block]
+    script = re.sub("(?m)^CLUSTER=.*", "CLUSTER=default=http://localhost:2380", script)
+    script = script.replace('backup restore --to "$TARGET"', "snapshot restore backup.db")
+    machine.shell("tenure snapshot save backup.db; tenure put key later")
+    machine.shell(script)
+    get = "tenure get key --print-value-only"
+    assert eventually("the member serves", lambda: machine.shell(get)) == "value"
 
 
 def test_data_directory_outside_the_sandbox_is_refused(machine):

@@ -127,7 +127,9 @@ impl Sites {
         let (_, block) = PAGE.split_once(&format!("# {title}\n")).expect("the page has the block");
         for line in block.lines().map(str::trim).take_while(|&line| line != "```") {
             if line.starts_with("systemctl stop tenure") {
-                self.cluster.members[position].terminate().await;
+                if self.cluster.members[position].is_running() {
+                    self.cluster.members[position].terminate().await;
+                }
             } else if line.starts_with("systemctl start tenure") {
                 self.launch(position);
                 await_ready(&self.cluster.members[position]).await;
