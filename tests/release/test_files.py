@@ -52,6 +52,14 @@ def test_archive_has_the_documentation(downloads):
     assert [link for link in links if not (downloads.unpacked / link).exists()] == []
 
 
+def test_alerts_and_dashboard_are_included(sandbox, downloads):
+    """The archive and the package have the files where monitoring.md says."""
+    run("dpkg-deb", "--extract", downloads.package, sandbox.path)
+    for directory in (downloads.unpacked, sandbox.path / "usr/share/doc/tenure"):
+        names = {file.name for file in (directory / "examples").iterdir()}
+        assert names == {"tenure.json", "tenure.rules.yml"}
+
+
 def test_sbom_lists_the_linked_crates(downloads):
     """The SBOM has each crate of the third-party notices, and no test framework."""
     components = json.loads(downloads.sbom.read_text())["components"]
