@@ -1,6 +1,6 @@
 """Three members under more load than they can serve. Needs the release build and an idle machine.
 
-Each case fails if there is an election, if nothing of a heavy load is served, or if less than 90%
+Each case fails if the leader is deposed, if nothing of a heavy load is served, or if less than 90%
 of a light load is. Rejected requests are expected. `-s` shows the generators' reports.
 """
 
