@@ -144,6 +144,7 @@ async fn keep_alive(client: Client, id: i64, until: Instant) -> Option<Duration>
         if timeout(LIVENESS_BOUND / 2, renew()).await != Ok(true) {
             return None;
         }
+        tracing::info!("the renewal of lease {id:x} has taken {:?}", began.elapsed());
         longest = longest.max(began.elapsed());
     }
     Some(longest)

@@ -29,6 +29,10 @@ const TOLERANCE_PERCENT: usize = 15;
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// The time that leader placement takes to measure a change, and to act on it.
 const PLACEMENT_TIME: Duration = Duration::from_secs(5);
+/// The time in which thin uplinks forward the puts that were admitted while there was no progress.
+const BACKLOG_TIME: Duration = Duration::from_secs(10);
+/// The time in which messages return to a repaired link, even after repeated failures (ADR 58).
+const DIRECT_LINK_TIME: Duration = Duration::from_secs(90);
 
 /// A fault of the links and its load, with all their random choices.
 struct Trial<'a> {
@@ -47,6 +51,7 @@ struct Trial<'a> {
 /// Runs a trial of `kind` in a cluster that has no other faults of the network.
 pub(crate) async fn check(cluster: &Cluster, kind: BadLinks) {
     let mut random = cluster.split_random();
+    await_direct_links(cluster).await;
     // Earlier transfers must not keep leader placement from acting, nor this trial afterwards.
     reset_priorities(cluster).await;
     let leader = cluster.retry(async |_| faults::leader(cluster).await);
@@ -158,7 +163,7 @@ impl Trial<'_> {
                 ..usual
             },
             BadLinks::ThinFavourite | BadLinks::ThinNeighbours => {
-                Load { warm_up: PLACEMENT_TIME + RECOVERY_TIME, ..usual }
+                Load { warm_up: PLACEMENT_TIME + RECOVERY_TIME + BACKLOG_TIME, ..usual }
             }
             BadLinks::LargePut => {
                 let large_put = Some((self.victim, 8 * self.bytes_per_s));
@@ -249,6 +254,23 @@ impl Trial<'_> {
         });
         restart_all(cluster, false).await;
     }
+}
+
+/// Waits until the relays of an earlier partition are no longer used. Relayed entries yield to
+/// others, so their receiver would begin the trial with a backlog that the control does not have.
+async fn await_direct_links(cluster: &Cluster) {
+    let uses_relay = async |server: &Server| {
+        let metrics = scrape(cluster, server.index).await.unwrap_or_default();
+        metrics.iter().any(|(name, &value)| name.starts_with("tenure_peer_relayed") && value > 0.0)
+    };
+    let all_direct = async {
+        for server in &cluster.servers {
+            while uses_relay(server).await {
+                sleep(RETRY_DELAY).await;
+            }
+        }
+    };
+    cluster.report.within(DIRECT_LINK_TIME, "service-resumes", "direct links", all_direct).await;
 }
 
 /// Returns the number of transfers that each server has started because of an impediment.
