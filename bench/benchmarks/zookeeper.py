@@ -20,7 +20,7 @@ SYSTEMS = ["Tenure", "ZooKeeper"]
 def add_arguments(parser):
     add_rounds(parser)
     parser.add_argument("--znodes", type=positive, default=200_000, help="size of the state")
-    parser.add_argument("--ephemerals", type=positive, default=300_000, help="znodes of a session")
+    parser.add_argument("--ephemerals", type=positive, default=50_000, help="znodes of a session")
     parser.add_argument("--watchers", type=positive, default=5000, help="watchers of one znode")
 
 

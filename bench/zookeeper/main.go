@@ -13,6 +13,7 @@ package main
 import (
 	"fmt"
 	"log"
+	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -41,7 +42,12 @@ func number(argument int) int {
 }
 
 func connect(server string, timeout time.Duration) (*zk.Conn, error) {
-	conn, _, err := zk.Connect([]string{server}, timeout, zk.WithLogger(silent{}))
+	// The library gives up after a second, which is when the kernel retransmits a SYN that a full
+	// listen backlog has dropped.
+	dial := func(network, address string, _ time.Duration) (net.Conn, error) {
+		return net.DialTimeout(network, address, timeout)
+	}
+	conn, _, err := zk.Connect([]string{server}, timeout, zk.WithLogger(silent{}), zk.WithDialer(dial))
 	check(err)
 	_, err = conn.Sync("/")
 	return conn, err
