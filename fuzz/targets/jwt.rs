@@ -18,13 +18,11 @@ mod jwt;
 mod cache {
     pub(crate) struct TokenCache<T>(Option<T>);
 
-    impl<T> Default for TokenCache<T> {
-        fn default() -> Self {
+    impl<T> TokenCache<T> {
+        pub(crate) fn new(_idle_time: std::time::Duration) -> Self {
             TokenCache(None)
         }
-    }
 
-    impl<T> TokenCache<T> {
         pub(crate) fn get(&mut self, _token: &str) -> Option<&mut T> {
             self.0.as_mut()
         }
