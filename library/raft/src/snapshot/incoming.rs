@@ -91,10 +91,12 @@ impl IncomingSnapshot {
     }
 
     /// Whether the chunks that wait to be stored have reached `max_inflight_messages` or
-    /// `max_inflight_bytes`.
+    /// `max_inflight_bytes`. The chunks of an abandoned attempt occupy the whole window until they
+    /// are reported, as those of another leader's transfer do.
     fn is_full(&self, options: &Options) -> bool {
         let waiting_bytes = self.received_offset - self.stored_offset;
-        self.storing.len() >= options.max_inflight_messages
+        self.abandoned_chunks > 0
+            || self.storing.len() >= options.max_inflight_messages
             || waiting_bytes >= options.max_inflight_bytes as u64
     }
 

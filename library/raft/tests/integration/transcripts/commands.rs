@@ -114,7 +114,8 @@ pub(crate) enum Command {
     /// Performs a server's next step that `hold-snapshots` has delayed, which stores a snapshot
     /// chunk or installs the snapshot: `store 3`.
     Store(u64),
-    /// Reports that the complete snapshot which waits for installation is corrupt: `damage 3`.
+    /// Fails a server's next step that `hold-snapshots` has delayed: the chunk cannot be stored, or
+    /// the complete snapshot is corrupt: `damage 3`.
     Damage(u64),
 
     /// Prints the role, term and indexes of all servers, or of one: `status`, or `status 1`.

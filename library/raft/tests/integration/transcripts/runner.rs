@@ -318,8 +318,10 @@ impl Runner {
 
     fn damage(&mut self, id: NodeId) -> Done {
         let arriving = self.rig.server(id).arriving.pop_front();
-        let Some(Effect::InstallSnapshot(snapshot)) = arriving else {
-            return Err("no complete snapshot waits".into());
+        let Some(Effect::InstallSnapshot(snapshot) | Effect::StoreSnapshotChunk { snapshot, .. }) =
+            arriving
+        else {
+            return Err("no chunk and no complete snapshot waits".into());
         };
         self.rig.input(id, |node, now| node.on_snapshot_damaged(now, snapshot.last_included));
         Ok(())
