@@ -24,6 +24,9 @@ const OTHER_RELATION_PPM: u32 = CERTAIN_PPM / 4;
 /// The maximum delay, in microseconds, before a retry by a probe: a client that tests whether one
 /// member serves requests after the faults have ended.
 const PROBE_AGAIN_US: u64 = 20_000;
+/// The number of wasted attempts after which a probe backs off, and stops the random load. Such
+/// attempts cost the cluster work, so clients that retry at once can keep it overloaded.
+const MAX_WASTED_ATTEMPTS: u32 = 16;
 
 /// The event that a client is waiting for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -106,6 +109,9 @@ pub(crate) struct Client {
     pub(crate) session: Option<Session>,
     /// The client's credentials, in runs with users.
     pub(crate) badge: Option<ClientCredentials>,
+    /// The number of times that a request of a probe has timed out, or the probe has had to free
+    /// space again.
+    wasted_attempts: u32,
     seen_revision: i64,
     seen: [Option<KeyState>; MAX_KEYS as usize],
 }
@@ -359,6 +365,7 @@ impl Clients {
         let again = self.random.chance(AGAIN_PPM);
         let it = &mut self.each[client];
         it.waiting = Waiting::Idle;
+        let mut is_wasted = response == ClientResponse::Unknown;
         match response {
             ClientResponse::Done { revision, pair } => {
                 self.completed += 1;
@@ -382,6 +389,7 @@ impl Clients {
             // Other writes have filled the quota again.
             ClientResponse::NotDone if self.has_quota && it.purpose == Purpose::ProbeWrite => {
                 it.purpose = Purpose::ProbeDelete;
+                is_wasted = true;
             }
             ClientResponse::NotDone => {
                 if again && action.is_write() && !self.closed && it.purpose != Purpose::GivenUp {
@@ -398,12 +406,17 @@ impl Clients {
                 }
             }
         }
+        let it = &mut self.each[client];
+        if matches!(it.purpose, Purpose::Load | Purpose::GivenUp | Purpose::Completed) {
+            return Some(think_us);
+        }
+        it.wasted_attempts += u32::from(is_wasted);
+        if is_wasted && it.wasted_attempts > MAX_WASTED_ATTEMPTS {
+            self.closed = true;
+            return Some(2 * self.plan.timeout_us);
+        }
         // A probe only tests whether a member responds: it does not wait long.
-        let is_load = matches!(
-            self.each[client].purpose,
-            Purpose::Load | Purpose::GivenUp | Purpose::Completed
-        );
-        Some(if is_load { think_us } else { think_us.min(PROBE_AGAIN_US) })
+        Some(think_us.min(PROBE_AGAIN_US))
     }
 
     fn choose_member_for_again(&mut self, client: usize) {
@@ -429,6 +442,7 @@ impl Client {
             purpose,
             session: None,
             badge: None,
+            wasted_attempts: 0,
             seen_revision: 1,
             seen: [None; MAX_KEYS as usize],
         }

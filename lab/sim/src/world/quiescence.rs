@@ -3,7 +3,7 @@
 
 use tenure_kv::{KvReplica, Replica};
 use tenure_raft::{NodeId, Status};
-use tenure_replica::{MemberChange, MemberInfo, ReplicaStatus};
+use tenure_replica::{MemberChange, MemberInfo, Options, ReplicaStatus};
 use tenure_sim_cluster::{Member, peer_urls};
 
 use crate::observation::{Activity, Goal};
@@ -56,7 +56,8 @@ pub(crate) fn has_responded_to_all(world: &World, probes: &[usize]) -> bool {
 /// client waits for a response.
 pub(crate) fn is_at_rest(world: &World) -> bool {
     let last = world.history.committed.last_index().0;
-    let quota_bytes = world.workload.plan.cluster.replica.quota_bytes;
+    let options = &world.workload.plan.cluster.replica;
+    let quota_bytes = options.quota_bytes;
     world.workload.clients.are_idle(&world.committed_members())
         && world.is_settled()
         && world.committed_members().iter().all(|&member| {
@@ -70,6 +71,7 @@ pub(crate) fn is_at_rest(world: &World) -> bool {
                         && status.pending_reads == 0
                         && !process.is_busy()
                         && !process.replica.needs_upkeep()
+                        && has_recent_checkpoint(&process.replica, options)
                         && process.replica.value_status().damaged == 0
                         // The member may not have noticed yet that its disk has free space again.
                         && !process.replica.is_low_on_space()
@@ -77,6 +79,15 @@ pub(crate) fn is_at_rest(world: &World) -> bool {
                         && !(status.refuses_puts && is_within_quota)
             })
         })
+}
+
+/// Whether checkpoints keep up with the member's log. A checkpoint may be postponed while a
+/// follower receives the previous one. One that failed for lack of space is retried after a
+/// backoff, so the run has to wait for it.
+fn has_recent_checkpoint(replica: &Replica, options: &Options) -> bool {
+    let max_entries = options.checkpoint_entries.saturating_mul(options.max_checkpoint_delay);
+    let log = replica.node().log();
+    log.last_applied().0 - log.snapshot().last_included.index.0 <= max_entries
 }
 
 /// The machine of the leader, if all members agree on it.
@@ -152,8 +163,9 @@ fn describe_member(member: &Member<KvWorkload>) -> String {
     let Status { role, hard_state, last, commit_index, last_applied, .. } = raft;
     format!(
         "{id} is {role} in {hard_state}, last {last}, commit {commit_index}, \
-         applied {last_applied}, {pending_writes} writes and {pending_reads} reads wait, \
-         {} values are damaged",
+         applied {last_applied}, checkpoint {}, \
+         {pending_writes} writes and {pending_reads} reads wait, {} values are damaged",
+        process.replica.node().log().snapshot().last_included,
         process.replica.value_status().damaged
     )
 }

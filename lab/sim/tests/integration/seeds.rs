@@ -173,3 +173,45 @@ fn responses_to_replayed_messages_are_not_a_violation() {
     plan.cluster.faults.replay_us = Some(100_000);
     run(plan).unwrap();
 }
+
+/// Regression test: a stall ends a transfer in progress, sooner than a leader may begin a second
+/// transfer (ADR 62).
+#[test]
+#[ignore = "slow"]
+fn a_stall_during_a_transfer_is_not_a_violation() {
+    run(Plan::from_seed(3_589_730_862)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+/// Regression test: an append arrives while its receiver installs the snapshot that precedes it.
+/// The response of a log check releases the append afterwards.
+#[test]
+#[ignore = "slow"]
+fn an_append_that_waits_for_a_snapshot_is_not_a_violation() {
+    run(Plan::from_seed(905_495_784)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+/// Regression test: the run waits for a checkpoint that has failed for lack of space, and is
+/// retried after a backoff.
+#[test]
+#[ignore = "slow"]
+fn a_checkpoint_that_waits_for_its_retry_is_not_a_violation() {
+    run(Plan::from_seed(4_118_151_189)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+/// Regression test: the probes must not keep a slow cluster overloaded. With the first two seeds,
+/// they would all time out, because of their own retries or of the random load. With the third, the
+/// deletes by which they free space would fill the leader's limit on uncommitted entries.
+#[test]
+#[ignore = "slow"]
+fn probes_do_not_overload_a_slow_cluster() {
+    for seed in [4_118_151_055, 2_769_687_724, 3_933_865_099] {
+        run(Plan::from_seed(seed)).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+/// Regression test: the message budget of a run without faults includes the periodic log checks.
+#[test]
+#[ignore = "slow"]
+fn periodic_log_checks_are_not_a_violation() {
+    run(Plan::from_seed(1_599_682_000)).unwrap_or_else(|failure| panic!("{failure}"));
+}

@@ -53,6 +53,8 @@ struct TrafficCounts {
 struct WorkCounts {
     members: u64,
     heartbeats: u64,
+    /// The number of times that each follower's log has been matched against the leader's.
+    log_checks: u64,
     entries: u64,
     reads: u64,
     elections: u64,
@@ -150,6 +152,7 @@ impl Calm {
         let work = WorkCounts {
             members: plan.cluster.members as u64,
             heartbeats: now_us / plan.cluster.replica.raft.heartbeat_interval_us,
+            log_checks: now_us / plan.cluster.replica.acknowledged_us,
             entries: longest_log.unwrap_or(0),
             reads: self.reads,
             elections,
@@ -170,7 +173,7 @@ fn has_leader(members: &[MemberView<'_>]) -> bool {
 /// Checks that the members of a run without faults have sent no more messages and entries (`said`)
 /// than `work` requires.
 fn check_budget(said: TrafficCounts, work: WorkCounts) -> Verdict {
-    let WorkCounts { members, heartbeats, entries, reads, elections } = work;
+    let WorkCounts { members, heartbeats, log_checks, entries, reads, elections } = work;
     let followers = members - 1;
     // Each entry is sent once to each follower. Entries in flight during a transfer of leadership
     // are sent by both leaders, and once more if the second leader's arrived first.
@@ -183,8 +186,9 @@ fn check_budget(said: TrafficCounts, work: WorkCounts) -> Verdict {
     })?;
     // A heartbeat or a read round costs a message and its response. An entry costs an append, its
     // response and a commit notice. A follower forwards a client's request, and may get a response.
-    // An election has two rounds of voting: pre-votes and votes.
-    let to_each = 2 * heartbeats + 3 * entries + 2 * reads + 8 * elections;
+    // An election has two rounds of voting: pre-votes and votes. A log check costs a request and
+    // its response, and the leader broadcasts the members' durable indexes as often.
+    let to_each = 2 * heartbeats + 3 * log_checks + 3 * entries + 2 * reads + 8 * elections;
     let budget = followers * to_each + 2 * (entries + reads);
     require(CALM, said.messages <= budget, || {
         format!(
@@ -214,7 +218,14 @@ mod tests {
 
     #[test]
     fn traffic_over_the_message_budget_is_detected() {
-        let work = WorkCounts { members: 3, heartbeats: 10, entries: 5, reads: 2, elections: 1 };
+        let work = WorkCounts {
+            members: 3,
+            heartbeats: 10,
+            log_checks: 1,
+            entries: 5,
+            reads: 2,
+            elections: 1,
+        };
         check_budget(TrafficCounts { messages: 100, entries: 10 }, work).unwrap();
         assert_eq!(
             check_budget(TrafficCounts { messages: 100, entries: 11 }, work).unwrap_err().checker,

@@ -16,7 +16,8 @@ const MEMORY_TIMEOUTS: u64 = 750;
 /// times as long for each recent transfer of its own to the same member. A transfer for a
 /// priority exempts one transfer by which its target gives way again. A transfer to a member that
 /// reaches more voters has no backoff, but takes at least eight election timeouts. A leader with
-/// an impediment gives way at once, and one that fails to replicate without a backoff.
+/// an impediment gives way at once, and one that fails to replicate without a backoff. A stall
+/// ends a transfer in progress (ADR 62), so only the time since the election counts for it.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TransferRate {
     members: BTreeMap<NodeId, Past>,
@@ -25,6 +26,8 @@ pub(crate) struct TransferRate {
 /// The past of one process, on its own clock.
 #[derive(Clone, Default, Debug)]
 struct Past {
+    /// The time of the latest election.
+    elected_at: Time,
     /// The time of the latest election or automatic transfer.
     waits_since: Time,
     transfers: Vec<(NodeId, Time)>,
@@ -44,7 +47,9 @@ impl Checker for TransferRate {
                 self.members.entry(member.id()).or_default().transfers.clear();
             }
             Observation::Raft { member, event: Event::BecameLeader { .. } } => {
-                self.members.entry(member.id()).or_default().waits_since = member.clock;
+                let past = self.members.entry(member.id()).or_default();
+                past.elected_at = member.clock;
+                past.waits_since = member.clock;
             }
             Observation::AutomaticTransfer { member, transfer }
                 if transfer.reason != TransferReason::Impeded =>
@@ -64,7 +69,10 @@ impl Checker for TransferRate {
                 }
                 let is_for_connectivity = transfer.reason == TransferReason::Connectivity;
                 let backoffs = if is_for_connectivity { 1 } else { earlier.min(4) as u32 };
-                let waited_us = now.since_us(std::mem::replace(&mut past.waits_since, now));
+                let is_stalled = transfer.reason == TransferReason::Stalled;
+                let since = if is_stalled { past.elected_at } else { past.waits_since };
+                let waited_us = now.since_us(since);
+                past.waits_since = now;
                 let min_us = 2 * timeout_us * 4_u64.pow(backoffs);
                 return require(CHECKER, waited_us >= min_us, || {
                     format!(

@@ -1,5 +1,5 @@
-//! Checks the use of resources: every queue is bounded at all times, a member with idle workers
-//! does not wait for them, and the log is short at the end of a run.
+//! Checks the use of resources: every queue is bounded at all times, and a member with idle workers
+//! does not wait for them.
 //!
 //! The invariants of `tenure-raft` bound the queues inside the core.
 
@@ -10,7 +10,7 @@ use tenure_raft::{Node, invariants};
 use tenure_replica::{CheckpointJob, LogJob, Options};
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
-use crate::observation::{Activity, Observation};
+use crate::observation::Observation;
 
 const CHECKER: &str = "bounded-queues";
 const KEPT: &str = "acknowledged-is-kept";
@@ -19,8 +19,8 @@ const KEPT: &str = "acknowledged-is-kept";
 /// and each checkpoint queues a compaction.
 const MAX_COMPACTIONS: usize = 32;
 
-/// Checks that each member's queues and log stay within their bounds, and that no replica reports
-/// that it must stop.
+/// Checks that each member's queues stay within their bounds, and that no replica reports that it
+/// must stop.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Resources;
 
@@ -37,9 +37,6 @@ impl Checker for Resources {
                 let halt = member.replica.halt();
                 require(KEPT, halt.is_none(), || format!("{}: {halt:?}", member.id()))?;
                 if *is_busy { Ok(()) } else { check_idle(member.node()) }
-            }
-            Observation::Workload(Activity::AtRest { members }) => {
-                members.iter().try_for_each(|member| check_log(member.node(), options))
             }
             _ => Ok(()),
         }
@@ -127,17 +124,5 @@ fn check_idle(node: &Node) -> Verdict {
     require(CHECKER, waits_for.is_none(), || {
         let follower = waits_for.expect("somebody is waited for");
         format!("{} waits for what nobody reads for {follower}", node.id())
-    })
-}
-
-/// Checks that the log does not grow without limit: at most
-/// `checkpoint_entries * max_checkpoint_delay` entries may have been applied since the last
-/// checkpoint. The factor allows for postponing a checkpoint while a follower receives the previous
-/// one.
-fn check_log(node: &Node, options: &Options) -> Verdict {
-    let bound = options.checkpoint_entries.saturating_mul(options.max_checkpoint_delay);
-    let entries = node.log().last_applied().0 - node.log().snapshot().last_included.index.0;
-    require(CHECKER, entries <= bound, || {
-        format!("{} is at rest, and its last checkpoint is {entries} entries old", node.id())
     })
 }

@@ -119,6 +119,7 @@ impl Checker for Agreement {
                 let node = member.node();
                 if let Some(shown) = self.shown.get_mut(&(node.id(), node.current_term())) {
                     shown.through = shown.through.max(node.log().commit_index());
+                    shown.take_early();
                 }
                 Ok(())
             }
