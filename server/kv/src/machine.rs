@@ -344,7 +344,8 @@ impl StateMachine for Kv {
     }
 
     fn can_save_changes(&self, since: u128) -> bool {
-        self.store.snapshot().can_build_on(Cursor::from_bits(since))
+        self.storage.can_keep_segments()
+            && self.store.snapshot().can_build_on(Cursor::from_bits(since))
     }
 
     fn changes_bytes(&self, since: u128) -> u64 {

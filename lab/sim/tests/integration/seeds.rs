@@ -215,3 +215,12 @@ fn probes_do_not_overload_a_slow_cluster() {
 fn periodic_log_checks_are_not_a_violation() {
     run(Plan::from_seed(1_599_682_000)).unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// Regression test: a member installs an incremental snapshot, and cannot open its value file. Two
+/// of the file's values are inline in the member's own records. Its later checkpoints, which it
+/// sends to other members, must not refer to that file any more.
+#[test]
+#[ignore = "slow"]
+fn a_checkpoint_does_not_refer_to_a_value_file_that_it_omits() {
+    run(Plan::from_seed(3_123_649_283)).unwrap_or_else(|failure| panic!("{failure}"));
+}

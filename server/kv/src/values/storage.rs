@@ -122,6 +122,8 @@ pub(crate) struct Storage {
     repaired: u64,
     /// The number of values that had been repaired (`repaired`) at the time of the last checkpoint.
     saved_repairs: u64,
+    /// Whether the checkpoint that is being written omits a file that could not be opened.
+    drops_lost_file: bool,
     version: u64,
 }
 
@@ -287,7 +289,8 @@ impl Storage {
             it.is_damaged |= is_reported;
             it.is_stuck &= !is_scanned && !is_reported;
         }
-        if is_scanned && missing.is_empty() {
+        if is_scanned && missing.is_empty() && !set.lost.is_empty() {
+            self.drops_lost_file = true;
             set.lost.iter().for_each(|lost| files.remove(lost.info.id));
         }
         set.open.iter().filter(|it| !it.is_live()).for_each(|it| files.remove(it.file.id));
@@ -340,6 +343,14 @@ impl Storage {
             .chain(unreadable)
             .collect();
         Ok(())
+    }
+
+    /// Whether the checkpoint that is being written may keep segments of the previous one.
+    ///
+    /// It may not if it omits a file that could not be opened. A segment from another member can
+    /// refer to that file for a value that is inline on this member, and so is not missing.
+    pub(crate) fn can_keep_segments(&self) -> bool {
+        !self.drops_lost_file
     }
 
     /// Scans the store's records to find the values that it still needs (the live values). All
@@ -499,6 +510,7 @@ impl Storage {
         self.totals.largest_file_bytes = set.open.iter().map(|it| it.len_bytes).max().unwrap_or(0);
         self.files = Arc::new(set);
         self.import = None;
+        self.drops_lost_file = false;
         self.version += 1;
         self.totals.file_bytes = file_bytes;
         self.totals.plain_bytes = plain_bytes;
@@ -523,11 +535,13 @@ mod tests {
 
     use super::*;
 
-    struct NoFiles;
+    /// The files of a checkpoint, none of which can be opened.
+    #[derive(Default)]
+    struct LostFiles(Vec<FileInfo>);
 
-    impl SnapshotFiles for NoFiles {
+    impl SnapshotFiles for LostFiles {
         fn list(&self) -> Vec<FileInfo> {
-            Vec::new()
+            self.0.clone()
         }
 
         fn open(&self, _: FileId) -> io::Result<Arc<dyn SharedFile>> {
@@ -546,7 +560,9 @@ mod tests {
             Err(io::ErrorKind::Unsupported.into())
         }
 
-        fn remove(&mut self, _: FileId) {}
+        fn remove(&mut self, id: FileId) {
+            self.0.retain(|info| info.id != id);
+        }
 
         fn failed_attempts(&self) -> u32 {
             0
@@ -560,7 +576,22 @@ mod tests {
         storage.on_repaired();
         storage.on_loaded(&mut store);
         assert!(storage.needs_snapshot(&store));
-        storage.save(&mut store, &mut NoFiles).expect("there is nothing to write");
+        storage.save(&mut store, &mut LostFiles::default()).expect("there is nothing to write");
         assert!(!storage.needs_snapshot(&store));
+    }
+
+    #[test]
+    fn only_the_checkpoint_that_omits_a_lost_file_writes_the_whole_state() {
+        let mut storage = Storage::default();
+        let mut store = Store::default();
+        let info = FileInfo { id: FileId(1), cursor: 0, len_bytes: 100, is_damaged: false };
+        let mut files = LostFiles(vec![info]);
+        storage.open(&mut store, &files);
+        assert!(storage.can_keep_segments());
+        storage.save(&mut store, &mut files).expect("there is nothing to write");
+        assert!(files.list().is_empty(), "no value is missing");
+        assert!(!storage.can_keep_segments());
+        storage.open(&mut store, &files);
+        assert!(storage.can_keep_segments());
     }
 }
