@@ -225,7 +225,7 @@ impl Node {
         assert!(self.outbox.is_hard_state_durable(), "a leader's own vote is durable");
         // A leader has all committed entries (paper §5.4.3), so it does not need a snapshot that it
         // was receiving.
-        self.incoming = None;
+        self.abandoned_chunks += self.incoming.take().map_or(0, |it| it.storing_chunks());
         let last = self.log.last();
         let next_index = last.index.next();
         let others = self.configuration().members().filter(|&id| id != self.id);

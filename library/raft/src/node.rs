@@ -73,6 +73,9 @@ pub struct Node {
     pub(crate) outbox: Outbox,
     pub(crate) role: Role,
     pub(crate) incoming: Option<IncomingSnapshot>,
+    /// The number of chunks of an abandoned snapshot transfer that the caller is still storing. No
+    /// other chunk is accepted until the caller has reported them.
+    pub(crate) abandoned_chunks: usize,
     /// Whether applying entries is paused. See [`Node::pause_apply`].
     pub(crate) is_apply_paused: bool,
     /// Whether this server accepts only full snapshots. See [`Node::require_whole_snapshots`].
@@ -124,6 +127,7 @@ impl Node {
             outbox: Outbox::new(id, hard_state),
             role: Role::Follower(Follower::new(now, None)),
             incoming: None,
+            abandoned_chunks: 0,
             is_apply_paused: false,
             requires_whole_snapshots: false,
             has_early_commit: false,

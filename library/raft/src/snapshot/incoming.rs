@@ -34,7 +34,7 @@ pub(crate) enum ChunkVerdict {
 /// The result of storing a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Stored {
-    /// The chunk belonged to an abandoned transfer, so nothing changes.
+    /// No chunk was being stored, so nothing changes.
     Nothing,
     /// The snapshot is still incomplete. This reply reports the progress to the leader.
     Part(SnapshotReply),
@@ -56,9 +56,6 @@ pub(crate) struct IncomingSnapshot {
     stored_offset: u64,
     /// The end offset of each chunk that the caller is still storing, in order.
     storing: VecDeque<u64>,
-    /// The number of chunks from an abandoned attempt at this transfer that the caller is still
-    /// writing to disk. That many of the next completion reports are ignored.
-    abandoned_chunks: usize,
     /// Whether the last chunk has arrived.
     is_whole: bool,
     step: Step,
@@ -74,15 +71,14 @@ impl IncomingSnapshot {
             received_offset: 0,
             stored_offset: 0,
             storing: VecDeque::new(),
-            abandoned_chunks: 0,
             is_whole: false,
             step: Step::Receiving,
         }
     }
 
-    /// Whether the caller is still storing chunks.
-    pub(crate) fn is_storing(&self) -> bool {
-        self.abandoned_chunks > 0 || !self.storing.is_empty()
+    /// The number of chunks that the caller is still storing.
+    pub(crate) fn storing_chunks(&self) -> usize {
+        self.storing.len()
     }
 
     /// Whether the whole snapshot is stored, and is being installed or about to be.
@@ -91,12 +87,10 @@ impl IncomingSnapshot {
     }
 
     /// Whether the chunks that wait to be stored have reached `max_inflight_messages` or
-    /// `max_inflight_bytes`. The chunks of an abandoned attempt occupy the whole window until they
-    /// are reported, as those of another leader's transfer do.
+    /// `max_inflight_bytes`.
     fn is_full(&self, options: &Options) -> bool {
         let waiting_bytes = self.received_offset - self.stored_offset;
-        self.abandoned_chunks > 0
-            || self.storing.len() >= options.max_inflight_messages
+        self.storing.len() >= options.max_inflight_messages
             || waiting_bytes >= options.max_inflight_bytes as u64
     }
 
@@ -128,9 +122,6 @@ impl IncomingSnapshot {
 
     /// Records that the caller has stored the oldest outstanding chunk.
     pub(crate) fn on_stored(&mut self) -> Stored {
-        if self.skip_abandoned_chunk() {
-            return Stored::Nothing;
-        }
         let Some(end) = self.storing.pop_front() else { return Stored::Nothing };
         self.stored_offset = end;
         if self.is_whole && self.storing.is_empty() {
@@ -138,14 +129,6 @@ impl IncomingSnapshot {
         } else {
             Stored::Part(self.progress())
         }
-    }
-
-    /// Whether the chunk write that just finished belongs to an abandoned attempt at this transfer,
-    /// and must be ignored. If so, decrements the count of such outstanding writes.
-    fn skip_abandoned_chunk(&mut self) -> bool {
-        let is_abandoned = self.abandoned_chunks > 0;
-        self.abandoned_chunks = self.abandoned_chunks.saturating_sub(1);
-        is_abandoned
     }
 
     /// Marks the snapshot as completely stored and ready to install.
@@ -171,21 +154,13 @@ impl IncomingSnapshot {
     }
 
     /// Restarts the transfer, because the received data is corrupt or a chunk could not be stored.
-    /// Does not restart it, and returns `false`, if the failed chunk is from before an earlier
-    /// restart.
-    pub(crate) fn on_damaged(&mut self) -> bool {
-        if self.skip_abandoned_chunk() {
-            return false;
-        }
+    /// Returns the number of later chunks that the caller is still storing.
+    pub(crate) fn restart(&mut self) -> usize {
         self.storing.pop_front();
-        let snapshot = self.snapshot.clone();
         let abandoned_chunks = self.storing.len();
         // Request a full snapshot this time: the corruption may be in our own snapshot, on which an
         // incremental transfer builds.
-        *self = IncomingSnapshot {
-            abandoned_chunks,
-            ..IncomingSnapshot::new(snapshot, self.leader_id, Index(0))
-        };
-        true
+        *self = IncomingSnapshot::new(self.snapshot.clone(), self.leader_id, Index(0));
+        abandoned_chunks
     }
 }

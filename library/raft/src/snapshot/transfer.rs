@@ -201,6 +201,10 @@ impl Node {
             self.decline_snapshot(leader_id, last_included);
             return;
         }
+        // The caller never holds more than one window of chunks. The leader probes again later.
+        if self.abandoned_chunks > 0 {
+            return;
+        }
         let above = if self.requires_whole_snapshots {
             Index(0)
         } else {
@@ -231,6 +235,9 @@ impl Node {
     /// Reports that the oldest outstanding [`Effect::StoreSnapshotChunk`] has completed.
     pub fn on_snapshot_chunk_stored(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
+        if self.skip_abandoned_chunk() {
+            return;
+        }
         let Some(incoming) = arriving(&mut self.incoming, last_included) else { return };
         let leader_id = incoming.leader_id;
         match incoming.on_stored() {
@@ -250,6 +257,14 @@ impl Node {
                 self.await_installation();
             }
         }
+    }
+
+    /// Whether the chunk that the caller has just reported belongs to an abandoned transfer, and
+    /// must be ignored. If so, that chunk no longer counts as outstanding.
+    fn skip_abandoned_chunk(&mut self) -> bool {
+        let is_abandoned = self.abandoned_chunks > 0;
+        self.abandoned_chunks = self.abandoned_chunks.saturating_sub(1);
+        is_abandoned
     }
 
     /// Abandons any campaign before a snapshot is installed, because the vote requests describe a
@@ -283,9 +298,11 @@ impl Node {
     /// data again.
     pub fn on_snapshot_damaged(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
-        if let Some(incoming) = arriving(&mut self.incoming, last_included)
-            && incoming.on_damaged()
-        {
+        if self.skip_abandoned_chunk() {
+            return;
+        }
+        if let Some(incoming) = arriving(&mut self.incoming, last_included) {
+            self.abandoned_chunks = incoming.restart();
             self.outbox.event(Event::SnapshotDamaged { last_included, leader: incoming.leader_id });
         }
     }
@@ -361,7 +378,8 @@ fn incoming_from<'a>(
         known.leader_id != leader_id || known.snapshot.last_included != snapshot.last_included
     });
     if is_first {
-        if incoming.as_ref().is_some_and(|known| known.is_complete() || known.is_storing()) {
+        if incoming.as_ref().is_some_and(|known| known.is_complete() || known.storing_chunks() > 0)
+        {
             return None;
         }
         *incoming = Some(IncomingSnapshot::new(snapshot.clone(), leader_id, above));

@@ -8,7 +8,7 @@ use std::error::Error;
 
 use tenure_raft::{
     ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice, Message,
-    NodeId, Payload, Quorums, ReadId, Round, Term, Voters,
+    NodeId, Payload, Quorums, ReadId, Round, Snapshot, SnapshotChunk, Term, Voters,
 };
 
 type Parsed<T> = Result<T, Box<dyn Error>>;
@@ -145,6 +145,17 @@ fn message(text: &str) -> Parsed<Message> {
         }
         ["ReadIndex", read] => {
             Ok(Message::ReadIndex { read: ReadId(read.trim_start_matches('r').parse()?) })
+        }
+        ["InstallSnapshot", last, ref members @ .., "at", offset, length] => {
+            let snapshot = Snapshot {
+                last_included: entry_id(last)?,
+                time: ClusterTime(0),
+                configuration: configuration(&members.join(" "))?,
+            };
+            let data = vec![0; length.parse()?].into();
+            let chunk =
+                SnapshotChunk { above: Index(0), offset: offset.parse()?, data, done: false };
+            Ok(Message::InstallSnapshot { snapshot: snapshot.into(), chunk })
         }
         ["NewerTerm"] => Ok(Message::NewerTerm),
         ["TimeoutNow"] => Ok(Message::TimeoutNow),
