@@ -131,6 +131,10 @@ impl PlacementTest {
                 slow_down_all(world, Some(slowdown), None);
                 Stage::AllSlow
             }
+            // A paused relay forwards nothing, so no other member would be a better leader.
+            Stage::AllSlow if slowdown == Slowdown::Cpu && is_relay(world, self.favourite) => {
+                return None;
+            }
             Stage::AllSlow => {
                 slow_down_all(world, None, Some(self.favourite));
                 Stage::FavouriteSlow
@@ -178,6 +182,13 @@ fn voters(world: &World) -> Vec<usize> {
     let mut members = world.committed_members();
     members.retain(|&at| world.history.configuration().is_voter(world.members[at].id));
     members
+}
+
+/// Whether some voters are cut off from each other, while `machine` reaches all of them.
+fn is_relay(world: &World, machine: usize) -> bool {
+    let voters = voters(world);
+    let has_cut = |from| voters.iter().any(|&to| world.network.is_cut(from, to));
+    !has_cut(machine) && voters.iter().any(|&voter| has_cut(voter))
 }
 
 fn slow_down_all(world: &mut World, how: Option<Slowdown>, except: Option<usize>) {

@@ -224,3 +224,11 @@ fn periodic_log_checks_are_not_a_violation() {
 fn a_checkpoint_does_not_refer_to_a_value_file_that_it_omits() {
     run(Plan::from_seed(3_123_649_283)).unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// Regression test: the slow leader is the only relay between the other members. Its successor
+/// cannot replicate through it, and rightly hands the leadership back.
+#[test]
+#[ignore = "slow"]
+fn a_slow_leader_that_is_the_only_relay_may_stay() {
+    run(Plan::from_seed(2_655_018_977)).unwrap_or_else(|failure| panic!("{failure}"));
+}
