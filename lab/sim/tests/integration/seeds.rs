@@ -232,3 +232,11 @@ fn a_checkpoint_does_not_refer_to_a_value_file_that_it_omits() {
 fn a_slow_leader_that_is_the_only_relay_may_stay() {
     run(Plan::from_seed(2_655_018_977)).unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// Regression test: a member accepts a snapshot because it cannot apply an entry, and is repaired
+/// before the installation begins.
+#[test]
+#[ignore = "slow"]
+fn a_repair_before_an_installation_is_not_a_violation() {
+    run(Plan::from_seed(2_765_924_228)).unwrap_or_else(|failure| panic!("{failure}"));
+}

@@ -8,6 +8,8 @@
 //! not an entry is lost this time. (This does not hold across terms: entries that a follower
 //! truncates for one leader may still be committed by the next one, with other followers.)
 
+use std::collections::BTreeSet;
+
 use tenure_raft::{EntryId, Index, Node, NodeId, Term};
 use tenure_sim_cluster::CheckpointTask;
 use tenure_sim_cluster::history::{Change, DurableLog};
@@ -19,7 +21,11 @@ const CHECKER: &str = "truncate-only-on-conflict";
 
 /// Checks that no member removes entries that agree with its leader's log.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Truncation;
+pub(crate) struct Truncation {
+    /// The members that have paused applying entries, or had when they accepted the snapshot that
+    /// they are installing. A repair may end the pause before the installation begins.
+    paused: BTreeSet<NodeId>,
+}
 
 impl Checker for Truncation {
     const RULES: &'static [&'static str] = &[CHECKER];
@@ -54,7 +60,17 @@ impl Checker for Truncation {
                 member,
                 job: CheckpointTask::Install(snapshot),
                 ..
-            } => check_needed(member.node(), snapshot.last_included),
+            } if !self.paused.contains(&member.id()) => {
+                check_needed(member.node(), snapshot.last_included)
+            }
+            Observation::Settled { member, .. } => {
+                if member.node().is_apply_paused() {
+                    self.paused.insert(member.id());
+                } else if !member.node().is_installing() {
+                    self.paused.remove(&member.id());
+                }
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
