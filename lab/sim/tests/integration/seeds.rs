@@ -240,3 +240,11 @@ fn a_slow_leader_that_is_the_only_relay_may_stay() {
 fn a_repair_before_an_installation_is_not_a_violation() {
     run(Plan::from_seed(2_765_924_228)).unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// Regression test: the leader's limit on uncommitted entries is 1,000 bytes. The small writes of
+/// the random load never leave enough of it for a probe's put.
+#[test]
+#[ignore = "slow"]
+fn the_load_does_not_starve_the_probes() {
+    run(Plan::from_seed(2_848_752_828)).unwrap_or_else(|failure| panic!("{failure}"));
+}
