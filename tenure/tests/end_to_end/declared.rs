@@ -61,7 +61,8 @@ impl Deployment {
         self.declare(3, &Value::Null);
         let processes = [1, 2, 3].map(|number| self.start(number));
         for process in &processes {
-            await_log(process, "ready to serve").await;
+            // A learner logs that it is "not ready to serve yet".
+            await_log(process, "ready to serve client requests").await;
         }
         processes
     }
