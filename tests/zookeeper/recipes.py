@@ -5,6 +5,7 @@ Usage: tests/python -m tests.zookeeper.recipes SERVERS LEADER_PID
 The recipes retry without limit, and a thread cannot be killed, so they get their own process.
 """
 
+import faulthandler
 import functools
 import logging
 import os
@@ -24,6 +25,8 @@ WORKERS = 4
 ROUNDS = 15
 
 critical_section = threading.Lock()
+# kazoo's DoubleBarrier has a race of its own, in which a worker can hang. This excludes it.
+all_entered = threading.Barrier(WORKERS)
 elected = []
 
 
@@ -51,6 +54,7 @@ def work(servers, leader_pid, number):
     client.Party("/k/party", str(number)).join()
     barrier = client.DoubleBarrier("/k/barrier", WORKERS)
     barrier.enter()
+    all_entered.wait()
     barrier.leave()
     for _ in range(ROUNDS):
         with client.Lock("/k/lock", str(number)):
@@ -90,6 +94,8 @@ def check_acl(servers, observer):
 
 def main(servers, leader_pid):
     logging.disable(logging.WARNING)
+    # Shows where the threads wait, before the test gives up on this process.
+    faulthandler.dump_traceback_later(150)
     observer = connect(servers)
     assert observer.server_version()[:2] == (3, 10)
     observer.create("/k/total", b"0", makepath=True)
