@@ -188,7 +188,7 @@ impl<S: Server> Network<S> {
     }
 
     fn new(plan: Plan) -> Network<S> {
-        let mut random = Random(plan.seed);
+        let mut random = Random::new(plan.seed);
         let machine = |me: usize| Machine {
             server: None,
             io: Io {
@@ -197,7 +197,7 @@ impl<S: Server> Network<S> {
                 now_us: 0,
                 times: plan.times,
                 mistakes: plan.mistakes.clone(),
-                random: Random(random.below(u64::MAX)),
+                random: Random::new(random.below(u64::MAX)),
                 done: Effects::default(),
             },
             disk: Kept::default(),
@@ -315,9 +315,9 @@ impl<S: Server> Network<S> {
             Act::Put(to, key) => self.ask(to, key, true),
             Act::Get(to, key) => self.ask(to, key, false),
             Act::Reseed(seed) => {
-                self.random = Random(seed);
+                self.random = Random::new(seed);
                 for machine in &mut self.machines {
-                    machine.io.random = Random(self.random.below(u64::MAX));
+                    machine.io.random = Random::new(self.random.below(u64::MAX));
                 }
             }
             Act::Start(_) | Act::Pause(_) | Act::EndTimer(_) => {}

@@ -19,17 +19,17 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tenure_random::Random;
+
 use crate::disk::{Disk, ForkedDisk, SharedFile, errno};
 
 mod file;
 mod inode;
-mod random;
 mod shared;
 
 pub use file::MemoryFile;
 use inode::Inode;
 pub use inode::SECTOR_BYTES;
-use random::SplitMix64;
 use shared::Frozen;
 
 /// The kind of a simulated crash: of the process alone, or of the machine.
@@ -155,8 +155,8 @@ impl MemoryDisk {
     /// Simulates a crash, with random choices derived from `seed`. Open files cannot be used
     /// afterwards.
     pub fn crash(&self, crash: Crash, seed: u64) {
-        let mut random = SplitMix64(seed);
-        self.crash_choosing(crash, &mut |bound| random.below(bound));
+        let mut random = Random::new(seed);
+        self.crash_choosing(crash, &mut |bound| random.remainder(bound));
     }
 
     /// Simulates a crash in which `choose` makes the random choices: it receives a bound and

@@ -53,7 +53,7 @@ impl Node {
     /// servers that still receive its messages refuse the PreVote. The random delay keeps the
     /// followers of a dead leader from splitting the vote.
     pub(crate) fn on_leader_unreachable(&mut self) {
-        let delay_us = self.random.below(self.options.broken_connection_spread_us);
+        let delay_us = self.random.remainder(self.options.broken_connection_spread_us);
         // A learner would only forget a leader that may be alive.
         let soon = if self.may_campaign() { self.now.after(delay_us) } else { Time::NEVER };
         if let Role::Follower(follower) = &mut self.role {
@@ -65,7 +65,7 @@ impl Node {
     /// Restarts a follower's election timer with a new random timeout (paper §5.2: "randomized
     /// election timeouts").
     pub(crate) fn reset_election_deadline(&mut self) {
-        let spread_us = self.random.below(self.options.election_spread_us);
+        let spread_us = self.random.remainder(self.options.election_spread_us);
         let deadline = self.now.after(self.options.election_timeout_us + spread_us);
         if let Role::Follower(follower) = &mut self.role {
             follower.election_deadline = deadline;
@@ -79,7 +79,7 @@ impl Node {
         if let (Some(min_us), Role::Follower(follower)) =
             (self.options.first_election_timeout_us, &mut self.role)
         {
-            let soon = self.now.after(min_us + self.random.below(min_us));
+            let soon = self.now.after(min_us + self.random.remainder(min_us));
             follower.election_deadline = follower.election_deadline.min(soon);
         }
     }
@@ -94,7 +94,7 @@ impl Node {
     fn timeout_us(&mut self, failed: u32) -> u64 {
         const MAX_DOUBLINGS: u32 = 2;
         let min_us = (self.options.election_timeout_us / 4) << failed.min(MAX_DOUBLINGS);
-        min_us + self.random.below(min_us)
+        min_us + self.random.remainder(min_us)
     }
 
     /// Whether this server may campaign: it must be a voter, and must not be installing a snapshot.
@@ -366,7 +366,7 @@ impl Node {
             // spread, a second split vote is rare.
             let spread_us = 10 * self.now.since_us(campaign.began);
             let spread_us = spread_us.max(self.options.broken_connection_spread_us);
-            let soon = self.now.after(1 + self.random.below(spread_us));
+            let soon = self.now.after(1 + self.random.remainder(spread_us));
             campaign.deadline = campaign.deadline.min(soon);
         }
         self.count_votes();

@@ -22,7 +22,6 @@ mod types;
 // The state of a server, in independent parts.
 mod cluster_clock;
 mod log;
-mod random;
 mod role;
 
 // The node, with one module for each part of the protocol.

@@ -10,10 +10,10 @@
 //! so [`election`](crate::election) works on the whole node.
 
 use bytes::Bytes;
+use tenure_random::Random;
 
 use crate::cluster_clock::ClusterClock;
 use crate::persistence::outbox::Outbox;
-use crate::random::Random;
 use crate::replication::append::Replication;
 use crate::replication::following::Following;
 use crate::replication::leading::Leading;

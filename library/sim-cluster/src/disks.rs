@@ -1,8 +1,7 @@
 //! The simulated disks of one machine, and their faults.
 
 use tenure_disk::{Crash, MemoryDisk, SPACE_FILE};
-
-use crate::random::{CERTAIN_PPM, Random};
+use tenure_random::{CERTAIN_PPM, Random};
 
 /// The three simulated disks of a member: for its identity, its log and its checkpoints. A clone
 /// refers to the same disks.

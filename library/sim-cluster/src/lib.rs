@@ -24,7 +24,6 @@ mod clock;
 mod disks;
 mod network;
 mod queue;
-mod random;
 mod trace;
 
 pub use clock::Clock;
@@ -33,5 +32,5 @@ pub use disks::Disks;
 pub use hosted::{AnyReplica, AnyReply, CheckpointTask, Hosted, Task};
 pub use network::Network;
 pub use plan::{ClusterPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Slowdown};
-pub use random::{CERTAIN_PPM, Random};
+pub use tenure_random::{CERTAIN_PPM, Random};
 pub use trace::TraceHash;

@@ -4,11 +4,11 @@
 //! The nemesis only decides; the cluster carries the faults out.
 
 use tenure_disk::{Crash, Fault as DiskFault, FaultKind as DiskFaultKind, Operation};
+use tenure_random::{CERTAIN_PPM, Random};
 
 use crate::network::Cut;
 use crate::observation::DiskPart;
 use crate::plan::{ClusterPlan, FaultPlan};
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The mean downtime of a process that is restarted at once, in microseconds.
 const BLINK_US: u64 = 2_000;

@@ -16,12 +16,12 @@ mod bottleneck;
 mod cut;
 
 use tenure_raft::{NodeId, Time};
+use tenure_random::{CERTAIN_PPM, Random};
 use tenure_replica::{LaneBounds, LaneQueue, PeerMessage};
 
 use self::bottleneck::Bottleneck;
 pub(crate) use self::cut::Cut;
 use crate::plan::{Disturbance, NetworkPlan};
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The outcome of transmitting a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,10 +3,10 @@
 //! Faults hide each other, so each kind of fault is drawn for a run as a whole, and is often off
 //! (Groce et al., "Swarm Testing", ISSTA 2012).
 
+use tenure_random::{CERTAIN_PPM, Random};
 use tenure_replica::LaneBounds;
 
 use crate::plan::{ClusterPlan, DiskPlan, FaultPlan, NetworkPlan};
-use crate::random::{CERTAIN_PPM, Random};
 
 impl ClusterPlan {
     /// Returns the plan of a cluster with a fast network, fast disks, exact clocks and no faults.

@@ -18,7 +18,9 @@ const PRODUCTS: [&str; 3] = ["library", "server", "lab"];
 /// The name of the crate that builds the `tenure` executable.
 const BINARY: &str = "tenure";
 /// Crates that must always give the same result from the same inputs.
-const DETERMINISTIC: [&str; 13] = [
+const DETERMINISTIC: [&str; 15] = [
+    "random",
+    "verdicts",
     "raft",
     "raft-tester",
     "disk",
@@ -34,7 +36,7 @@ const DETERMINISTIC: [&str; 13] = [
     "lab-models",
 ];
 /// Crates that are published for other programs.
-const REUSABLE: [&str; 13] = [
+const REUSABLE: [&str; 14] = [
     "api",
     "backup",
     "client",
@@ -43,6 +45,7 @@ const REUSABLE: [&str; 13] = [
     "net",
     "peer",
     "raft",
+    "random",
     "replica",
     "runtime",
     "testkit",

@@ -155,7 +155,7 @@ impl Node {
             servers: init.node_ids.len(),
             switches: self.switches.clone(),
             snapshot_entries: init.snapshot_entries,
-            random: Random(init.seed),
+            random: Random::new(init.seed),
             now_ms,
             timer_ms: None,
             lines: Vec::new(),

@@ -3,8 +3,9 @@
 
 use std::io;
 
+use tenure_random::Random;
+
 use super::inode::SECTOR_BYTES;
-use super::random::SplitMix64;
 use crate::disk::{SharedFile, errno};
 
 /// An immutable copy of a file's content, in which some sectors may be corrupt or unreadable.
@@ -16,16 +17,16 @@ pub(super) struct Frozen {
 
 impl Frozen {
     pub(super) fn new(mut content: Vec<u8>, seed: u64, bad_sectors_ppm: u32) -> Frozen {
-        let mut random = SplitMix64(seed);
+        let mut random = Random::new(seed);
         let mut unreadable_sectors = Vec::new();
         for (number, sector) in content.chunks_mut(SECTOR_BYTES).enumerate() {
-            if random.below(1_000_000) >= u64::from(bad_sectors_ppm) {
+            if random.remainder(1_000_000) >= u64::from(bad_sectors_ppm) {
                 continue;
             }
-            if random.below(2) == 0 {
+            if random.remainder(2) == 0 {
                 unreadable_sectors.push(number);
             } else {
-                sector[random.below(sector.len() as u64) as usize] ^= 1 << random.below(8);
+                sector[random.remainder(sector.len() as u64) as usize] ^= 1 << random.remainder(8);
             }
         }
         Frozen { content, unreadable_sectors }

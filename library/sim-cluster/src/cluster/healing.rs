@@ -2,12 +2,12 @@
 //! then all machines.
 
 use tenure_disk::Crash;
+use tenure_random::CERTAIN_PPM;
 
 use super::{Cluster, Workload};
 use crate::network::Cut;
 use crate::observation::{DiskPart, Observation};
 use crate::plan::{FaultPlan, Slowdown};
-use crate::random::CERTAIN_PPM;
 
 /// The case of the random `match` in `degrade_others` that cuts some of the links between the
 /// machines whose faults have ended and the other machines.

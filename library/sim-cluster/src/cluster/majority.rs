@@ -1,12 +1,12 @@
 //! Chooses the machines that have to be healed so that the cluster can make progress.
 
 use tenure_raft::{Configuration, Learner, NodeId, Quorum, RoleKind};
+use tenure_random::CERTAIN_PPM;
 
 use super::process::Process;
 use super::{Cluster, Workload};
 use crate::hosted::AnyReplica;
 use crate::quorum::{can_decide, is_quorum};
-use crate::random::CERTAIN_PPM;
 
 impl<W: Workload> Cluster<W> {
     /// Chooses a minimal set of machines that form a quorum in every configuration that could still

@@ -2,6 +2,7 @@
 
 use tenure_disk::{Crash, clear_leftovers, keep_space};
 use tenure_raft::{Configuration, NodeId, Quorums};
+use tenure_random::Random;
 use tenure_replica::{MemberInfo, MemberRecord, Start};
 
 use crate::clock::Clock;
@@ -12,7 +13,6 @@ use crate::disks::Disks;
 use crate::hosted::AnyReplica;
 use crate::observation::{MemberError, MemberView};
 use crate::plan::{ClusterPlan, Slowdown};
-use crate::random::Random;
 
 const CLUSTER_ID: u64 = 0x51_4d;
 

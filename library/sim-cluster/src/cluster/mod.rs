@@ -36,6 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tenure_raft::{Entry, Index, Learner, Node, NodeId, RoleKind, Time};
+use tenure_random::Random;
 use tenure_replica::{Notice, PeerMessage, RecoveryError, RequestId};
 
 use self::event::Event;
@@ -49,7 +50,6 @@ use crate::network::Network;
 use crate::observation::Observation;
 use crate::plan::ClusterPlan;
 use crate::queue::Queue;
-use crate::random::Random;
 
 /// The application-specific part of a simulation: it starts replicas of its state machine, sends
 /// them requests, and checks what happens. In all methods, `member` is the index of a simulated
@@ -234,6 +234,8 @@ impl<W: Workload<Replica: Clone, FrontEnd: Clone, Event: Clone> + Clone> Clone f
 impl<W: Workload> Cluster<W> {
     /// Creates a cluster whose members are all down. `workload` gets its own random stream.
     pub fn new(plan: ClusterPlan, workload: impl FnOnce(Random) -> W) -> Self {
+        // The captions of the laboratory's scenes narrate their runs to the millisecond, so these
+        // four streams must not change. Derive any further stream from a name.
         let mut random = Random::new(plan.seed ^ 0x5eed);
         let mut nemesis = Nemesis::new(&plan, random.split());
         let members: Vec<Member<W>> = (0..plan.machines())
@@ -282,15 +284,13 @@ impl<W: Workload> Cluster<W> {
     /// Reseeds the faults, the network and the members, and returns a new random stream for the
     /// workload. Events that are already scheduled are kept.
     pub fn reseed(&mut self, seed: u64) -> Random {
-        let mut random = Random::new(seed);
-        self.nemesis.random = random.split();
-        self.network.reseed(random.split());
-        let for_workload = random.split();
-        self.random = random.split();
+        self.nemesis.random = Random::stream(seed, "nemesis");
+        self.network.reseed(Random::stream(seed, "network"));
+        self.random = Random::stream(seed, "members");
         for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
-            process.replica.reseed(random.next_u64());
+            process.replica.reseed(self.random.next_u64());
         }
-        for_workload
+        Random::stream(seed, "workload")
     }
 
     // ---- Time -----------------------------------------------------------------------------------

@@ -1,6 +1,7 @@
 //! The workers of a member: each does one job at a time, which takes simulated time.
 
 use bytes::Bytes;
+use tenure_random::{CERTAIN_PPM, Random};
 use tenure_replica::{CheckpointDone, LogDone, LogJob, RecoveryError, StartedJob};
 use tenure_wal::WalError;
 
@@ -10,7 +11,6 @@ use super::{Cluster, Workload};
 use crate::hosted::{AnyReplica, CheckpointTask};
 use crate::observation::{MemberError, Observation};
 use crate::plan::DiskPlan;
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The maximum duration of an fsync, as a multiple of the mean.
 const MAX_SYNC_FACTOR: u64 = 3;

@@ -64,7 +64,7 @@ impl World {
             removed: Vec::new(),
         };
         World {
-            random: Random::new(seed).split(),
+            random: Random::stream(seed, "migration"),
             tick: 0,
             machines: (1..=machines).map(etcd).collect(),
             founders: founders.configuration(),

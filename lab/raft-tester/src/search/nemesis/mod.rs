@@ -81,7 +81,7 @@ pub(super) fn draw(stage: Stage, random: &mut Random) -> Vec<Attack> {
 impl Attack {
     pub(super) fn run(self, cluster: &mut Cluster<'_>, stage: Stage) -> Result<(), Violation> {
         let timeout_ms = cluster.capabilities.timeout_ms();
-        let mut nemesis = Nemesis { cluster, stage, timeout_ms, random: Random(self.seed) };
+        let mut nemesis = Nemesis { cluster, stage, timeout_ms, random: Random::new(self.seed) };
         (self.kind)(&mut nemesis)?;
         nemesis.wait()
     }

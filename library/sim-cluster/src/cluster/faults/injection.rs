@@ -3,6 +3,7 @@
 
 use tenure_disk::Crash;
 use tenure_raft::NodeId;
+use tenure_random::CERTAIN_PPM;
 
 use crate::cluster::event::{Event, Input};
 use crate::cluster::member::ArmedCrash;
@@ -10,7 +11,6 @@ use crate::cluster::{Cluster, Workload};
 use crate::nemesis::FaultKind;
 use crate::network::Cut;
 use crate::observation::{DiskPart, Fault, Observation};
-use crate::random::CERTAIN_PPM;
 
 /// The maximum time, in microseconds, by which a crash is postponed so that it hits in the middle
 /// of a disk job. After that it happens regardless.

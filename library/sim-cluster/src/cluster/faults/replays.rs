@@ -8,6 +8,7 @@ use std::hash::{Hash, Hasher};
 use std::mem::discriminant;
 
 use tenure_raft::NodeId;
+use tenure_random::Random;
 use tenure_replica::PeerMessage;
 
 use crate::cluster::event::Event;
@@ -15,7 +16,6 @@ use crate::cluster::member::machine_of;
 use crate::cluster::{Cluster, Workload};
 use crate::observation::Observation;
 use crate::observation::kind_of;
-use crate::random::Random;
 use crate::trace::TraceHash;
 
 /// The number of messages that are kept for each sender and kind of message.
@@ -37,7 +37,7 @@ struct Sample {
 
 impl Archive {
     pub(crate) fn new(seed: u64) -> Archive {
-        Archive { samples: BTreeMap::new(), random: Random::new(seed ^ 0xa7c1).split() }
+        Archive { samples: BTreeMap::new(), random: Random::stream(seed, "replay archive") }
     }
 
     pub(crate) fn keep(&mut self, from: NodeId, to: NodeId, message: &PeerMessage) {

@@ -11,6 +11,7 @@ use tenure_raft::{
     ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, Node, NodeId, Payload,
     RoleKind, Round, Snapshot, SnapshotChunk, Term, Time,
 };
+use tenure_random::Random;
 use tenure_replica::{
     ChangeMembers, ChangeResponse, Forward, ForwardRefusal, ForwardRefused, MemberChange,
     MembersChanged, PeerMessage, RequestId,
@@ -19,7 +20,6 @@ use tenure_replica::{
 use crate::cluster::{Cluster, Workload};
 use crate::hosted::AnyReplica;
 use crate::observation::Observation;
-use crate::random::Random;
 
 /// The member id that the sender of forged messages claims. It would belong to the 64th machine,
 /// and no run has that many.

@@ -2,13 +2,13 @@
 //! time from any member, and may be refused, or never learn the outcome.
 
 use tenure_raft::{Learner, NodeId};
+use tenure_random::{CERTAIN_PPM, Random};
 use tenure_replica::{ChangeApplied, ChangeFailure, MemberChange, RequestId};
 
 use crate::cluster::member::peer_urls;
 use crate::cluster::{Cluster, Workload};
 use crate::hosted::AnyReplica;
 use crate::observation::Observation;
-use crate::random::{CERTAIN_PPM, Random};
 
 impl<W: Workload> Cluster<W> {
     /// Draws a membership change, and requests it from `member`, or from a random running member if

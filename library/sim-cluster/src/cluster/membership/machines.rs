@@ -7,13 +7,13 @@
 //! including forced changes that add machines which are down.
 
 use tenure_raft::NodeId;
+use tenure_random::CERTAIN_PPM;
 
 use crate::cluster::event::Event;
 use crate::cluster::{Cluster, Workload};
 use crate::hosted::AnyReplica;
 use crate::observation::{Fault, Observation};
 use crate::quorum::can_decide;
-use crate::random::CERTAIN_PPM;
 
 impl<W: Workload> Cluster<W> {
     /// Schedules the start of each spare machine whose member id satisfies `is_new`.

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::{Configuration, Learner, NodeId, Quorums, Voters};
+use tenure_random::{CERTAIN_PPM, Random};
 
 use crate::cluster::{Cluster, Workload};
 use crate::hosted::AnyReplica;
 use crate::observation::Observation;
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The maximum voting weight that simulated operators give to one member.
 const MAX_VOTES: u64 = 3;

@@ -1,12 +1,11 @@
-//! The simulators' only source of randomness: a small generator without any global state.
+//! A seeded pseudorandom number generator with named streams.
 //!
-//! The algorithm is SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
-//! generators", OOPSLA 2014). Only integer arithmetic is used, so that a seed gives the same values
-//! on every machine. Each part of a simulation can have its own generator, split off at the start,
-//! so that an additional draw in one part does not affect the other parts.
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 /// A deterministic, seeded random number generator.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Random(u64);
 
 /// The probability 1, in parts per million.
@@ -18,7 +17,15 @@ impl Random {
         Random(seed)
     }
 
-    /// Returns a new, independent generator, seeded from this generator.
+    /// Returns the stream of `seed` that is called `name`. Streams with different names are
+    /// independent, and so are the streams of consecutive seeds.
+    pub fn stream(seed: u64, name: &str) -> Random {
+        let start = Random(seed).split();
+        name.bytes().fold(start, |random, byte| Random(random.0 ^ u64::from(byte)).split())
+    }
+
+    /// Returns a new, independent generator, seeded from this generator. Use it for the instances
+    /// of one kind, such as clients, and [`Random::stream`] for different kinds.
     #[must_use]
     pub fn split(&mut self) -> Random {
         Random(self.next_u64())
@@ -39,6 +46,12 @@ impl Random {
     pub fn below(&mut self, bound: u64) -> u64 {
         // The high half of the product is as good as a remainder and needs no division.
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
+    }
+
+    /// Like [`Random::below`], but gives other numbers. It is for the callers whose numbers are
+    /// recorded in transcripts and counterexamples.
+    pub fn remainder(&mut self, bound: u64) -> u64 {
+        if bound == 0 { 0 } else { self.next_u64() % bound }
     }
 
     /// Returns a random number from `low` to `high`, inclusive.
@@ -77,6 +90,28 @@ impl Random {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The first outputs of the reference implementation for this seed.
+    #[test]
+    fn the_sequence_never_changes() {
+        let mut random = Random::new(1_234_567);
+        assert_eq!(random.next_u64(), 6_457_827_717_110_365_317);
+        assert_eq!(random.next_u64(), 3_203_168_211_198_807_973);
+    }
+
+    #[test]
+    fn streams_with_similar_names_or_seeds_are_independent() {
+        let coin = |seed, name| Random::stream(seed, name).below(2) as usize;
+        for (name, other, offset) in
+            [("a", "b", 0), ("ab", "ba", 0), ("a", "a\0", 0), ("a", "a", 1)]
+        {
+            let mut counts = [0; 4];
+            for seed in 0..4_000 {
+                counts[2 * coin(seed, name) + coin(seed + offset, other)] += 1;
+            }
+            assert!(counts.iter().all(|count| (880..1_120).contains(count)), "{name}: {counts:?}");
+        }
+    }
 
     #[test]
     fn exponential_samples_have_the_requested_mean() {
