@@ -318,9 +318,6 @@ impl Run {
             },
             Phase::Over => {}
             _ => {
-                if self.phase == Phase::Progress {
-                    healing::stop_load_if_starved(&mut self.world, &self.probes);
-                }
                 if self.is_reached() || self.has_timed_out() {
                     self.go_on();
                 } else {

@@ -169,7 +169,7 @@ pub fn check_step(before: &Summary, node: &Node) {
 }
 
 /// Panics if a leader's uncommitted entries exceed `Options::max_uncommitted_bytes`. They may
-/// exceed it only by one large command, and by the entries that the leader creates itself.
+/// exceed it only by one command, and by the entries that the leader creates itself.
 fn check_uncommitted_bytes(before: &Summary, node: &Node) {
     const OWN_BYTES: usize = 4 << 10;
     let limit = node.options.max_uncommitted_bytes.max(before.uncommitted_bytes);

@@ -40,7 +40,7 @@ pub enum ProposeError {
         /// The server that is to become leader.
         target: NodeId,
     },
-    /// The command would take the size of the uncommitted entries over the limit.
+    /// The size of the uncommitted entries exceeds the limit.
     #[error("more than {limit_bytes} bytes wait to be committed")]
     TooManyUncommitted {
         /// The limit, [`Options::max_uncommitted_bytes`].
@@ -221,10 +221,9 @@ impl Node {
         if command.len() > max_command_bytes {
             return Err(ProposeError::TooLarge { limit_bytes: max_command_bytes });
         }
-        // With nothing uncommitted, one command is always accepted, so that the limit cannot block
-        // a large command forever.
-        let uncommitted_bytes = leading.leader.uncommitted_bytes;
-        if uncommitted_bytes > 0 && uncommitted_bytes + command.len() > max_uncommitted_bytes {
+        // The command's own size does not count. Otherwise a stream of small commands could keep
+        // the free space below the size of a large one forever.
+        if leading.leader.uncommitted_bytes > max_uncommitted_bytes {
             return Err(ProposeError::TooManyUncommitted { limit_bytes: max_uncommitted_bytes });
         }
         Ok(leading.append(Payload::Command(command)))

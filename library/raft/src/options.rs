@@ -41,7 +41,8 @@ pub struct Options {
     /// the link: about what the link to the follower carries in two round trips, or in 100 ms if
     /// that is longer.
     pub max_inflight_bytes: usize,
-    /// The maximum total size of a leader's uncommitted entries. Proposals beyond it are rejected.
+    /// The total size of a leader's uncommitted entries above which it rejects proposals. Up to
+    /// that size it accepts any command, so the entries may exceed it by one command.
     pub max_uncommitted_bytes: usize,
     /// The maximum size of a command.
     pub max_command_bytes: usize,

@@ -112,8 +112,6 @@ pub(crate) struct Client {
     /// The number of times that a request of a probe has timed out, or the probe has had to free
     /// space again.
     wasted_attempts: u32,
-    /// The number of times that a write of a probe was rejected without being executed.
-    pub(crate) rejected_writes: u32,
     seen_revision: i64,
     seen: [Option<KeyState>; MAX_KEYS as usize],
 }
@@ -367,7 +365,6 @@ impl Clients {
         let again = self.random.chance(AGAIN_PPM);
         let it = &mut self.each[client];
         it.waiting = Waiting::Idle;
-        let is_rejected_write = response == ClientResponse::NotDone && action.is_write();
         let mut is_wasted = response == ClientResponse::Unknown;
         match response {
             ClientResponse::Done { revision, pair } => {
@@ -413,7 +410,6 @@ impl Clients {
         if matches!(it.purpose, Purpose::Load | Purpose::GivenUp | Purpose::Completed) {
             return Some(think_us);
         }
-        it.rejected_writes += u32::from(is_rejected_write);
         it.wasted_attempts += u32::from(is_wasted);
         if is_wasted && it.wasted_attempts > MAX_WASTED_ATTEMPTS {
             self.closed = true;
@@ -447,7 +443,6 @@ impl Client {
             session: None,
             badge: None,
             wasted_attempts: 0,
-            rejected_writes: 0,
             seen_revision: 1,
             seen: [None; MAX_KEYS as usize],
         }

@@ -5,9 +5,6 @@ use super::clients::waiting;
 use super::event::Event;
 use crate::observation::Activity;
 
-/// The number of rejected writes after which a probe counts as starved.
-const MAX_REJECTED_WRITES: u32 = 500;
-
 /// Notifies the checkers that the run's fault injection phase is over.
 pub(crate) fn end_faults(world: &mut World) {
     let members: Vec<_> = world.members.iter().filter_map(|it| it.view(world.now_us)).collect();
@@ -27,7 +24,8 @@ pub(crate) fn heal_majority(world: &mut World) -> Vec<usize> {
 /// Ends the faults on all machines, and stops the clients' random requests. Returns the machines
 /// that should now be running, which excludes unused spares.
 pub(crate) fn heal_all(world: &mut World) -> Vec<usize> {
-    stop_load(world);
+    world.workload.clients.closed = true;
+    waiting::end_waiting(world);
     let machines = world.heal_all();
     world.workload.clients.reachable.clone_from(&machines);
     machines
@@ -43,24 +41,6 @@ pub(crate) fn send_probes(world: &mut World, machines: &[usize]) -> Vec<usize> {
         probes.push(client);
     }
     probes
-}
-
-/// Stops the load if it starves one of the clients numbered `probes`.
-///
-/// A leader accepts a write only if it fits within `max_uncommitted_bytes`. Some plans set that
-/// limit to about the size of one put, so smaller writes can leave no room for a probe's. A server
-/// prevents this with a fair queue (ADR 28), which the members of this simulator do not have.
-pub(crate) fn stop_load_if_starved(world: &mut World, probes: &[usize]) {
-    let clients = &world.workload.clients.each;
-    if probes.iter().any(|&probe| clients[probe].rejected_writes > MAX_REJECTED_WRITES) {
-        stop_load(world);
-    }
-}
-
-/// Stops the random requests of all kinds of clients.
-fn stop_load(world: &mut World) {
-    world.workload.clients.closed = true;
-    waiting::end_waiting(world);
 }
 
 /// Stops the clients numbered `probes`, which were testing whether members serve requests.
