@@ -12,7 +12,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::{Args, ValueEnum};
 use tenure_sim::exhaustive::{Explored, Scenario, search};
 use tenure_sim::{
-    Coverage, Detail, Failure, Plan, Report, Setting, Shrunk, run, run_traced, shrink,
+    Coverage, Detail, Failure, Plan, Report, Rule, Setting, Shrunk, Table, UnknownRule, Verdict,
+    run, run_traced, shrink,
 };
 
 use crate::lab;
@@ -22,11 +23,16 @@ use crate::stdout::print_line;
 const REDRAW: Duration = Duration::from_millis(200);
 /// The default number of seeds to run.
 const DEFAULT_SEEDS: u64 = 100;
+/// The number of seeds in which the subject of every rule must occur, unless flags change the plans.
+const SEEDS_FOR_ALL_RULES: u64 = 2_000;
+/// The name under which a failed assertion is reported, like the violation of a rule.
+const ASSERTION: &str = "assertion";
 
 /// The arguments of `sim`.
 #[derive(Debug, Args)]
 #[command(after_help = "Without --seed, it runs --seeds consecutive seeds from a random \
-        starting point, and stops at the first failure.")]
+        starting point, and stops at the first failure. It then prints in how many runs each rule \
+        passed, failed or was skipped, and fails if a rule skipped more than a fifth of them.")]
 pub(crate) struct SimArguments {
     /// Run this seed
     #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "from"])]
@@ -34,6 +40,9 @@ pub(crate) struct SimArguments {
     /// Check every state of a small scenario instead of running seeds; `all` for all scenarios
     #[arg(long, value_name = "SCENARIO", exclusive = true)]
     exhaustive: Option<String>,
+    /// List the rules that the checkers enforce
+    #[arg(long, exclusive = true)]
+    rules: bool,
     #[command(flatten)]
     trace_arguments: TraceArguments,
     /// Run this many seeds, on all cores
@@ -81,6 +90,13 @@ struct Changes {
     /// Override a parameter of the plan, by the name that --shrink prints; may be repeated
     #[arg(long = "set", value_name = "NAME=N")]
     settings: Vec<Setting>,
+    /// Switch off all rules but this one; `assertion` switches off all of them
+    #[arg(long, value_name = "RULE", value_parser = parse_rule)]
+    only_rule: Option<&'static str>,
+}
+
+fn parse_rule(name: &str) -> Result<&'static str, UnknownRule> {
+    if name == ASSERTION { Ok(ASSERTION) } else { name.parse().map(Rule::name) }
 }
 
 /// The presets for a simulation run's cluster, workload and faults.
@@ -110,7 +126,20 @@ impl Changes {
         for setting in &self.settings {
             setting.apply(&mut plan);
         }
+        if let Some(only) = self.only_rule {
+            plan.rules_off = Rule::ALL.iter().copied().filter(|rule| rule.name() != only).collect();
+        }
         plan
+    }
+
+    /// Whether no flag overrides the parameters that a seed draws.
+    fn is_empty(&self) -> bool {
+        let Changes { mix, members, seconds, settings, only_rule } = self;
+        *mix == Mix::Swarm
+            && members.is_none()
+            && seconds.is_none()
+            && settings.is_empty()
+            && only_rule.is_none()
     }
 
     /// Returns instructions for reproducing the simulation run of `seed`.
@@ -118,11 +147,8 @@ impl Changes {
     /// They include a link to the run in `tenure lab` only if no flag overrides the run's
     /// parameters, because that link carries only the seed.
     fn how_to_see(&self, seed: u64) -> String {
-        let Changes { mix, members, seconds, settings } = self;
-        let is_plain =
-            *mix == Mix::Swarm && members.is_none() && seconds.is_none() && settings.is_empty();
         let replay = format!("to reproduce it: {}", self.replay(seed));
-        if is_plain {
+        if self.is_empty() {
             format!("{replay}\nor `tenure lab`, and then {}#seed={seed}", lab::default_url())
         } else {
             replay
@@ -145,6 +171,9 @@ impl Changes {
         for setting in &self.settings {
             command += &[" --set ", &setting.to_string()].concat();
         }
+        if let Some(rule) = self.only_rule {
+            command += &[" --only-rule ", rule].concat();
+        }
         command
     }
 }
@@ -153,6 +182,12 @@ impl Changes {
 pub(crate) fn main(arguments: &SimArguments) -> ExitCode {
     if let Some(name) = &arguments.exhaustive {
         return search_all(name);
+    }
+    if arguments.rules {
+        for rule in Rule::ALL {
+            print_line(&format!("{rule}{}", if rule.is_exempt() { " exempt" } else { "" }));
+        }
+        return ExitCode::SUCCESS;
     }
     match arguments.seed {
         Some(seed) => play_one(arguments, seed),
@@ -241,19 +276,38 @@ fn print_report(report: &Report, took: Duration) {
         seconds / took.as_secs_f64()
     );
     print_line(text.trim_end());
+    for (rule, verdict) in &report.verdicts {
+        if *verdict != Verdict::Passed {
+            print_line(&format!("{rule} was {verdict}"));
+        }
+    }
 }
 
 /// The combined results of all runs.
-#[derive(Default)]
 struct Totals {
     runs: u64,
     simulated_us: u64,
     operations: u64,
     coverage: Coverage,
+    verdicts: Table,
     failures: Vec<Failure>,
 }
 
 impl Totals {
+    fn new() -> Totals {
+        let names = Rule::ALL.iter().map(|rule| rule.name());
+        let exempt = Rule::ALL.iter().filter(|rule| rule.is_exempt());
+        let exempt: Vec<&str> = exempt.map(|rule| rule.name()).collect();
+        Totals {
+            runs: 0,
+            simulated_us: 0,
+            operations: 0,
+            coverage: Coverage::default(),
+            verdicts: Table::new(names, &exempt),
+            failures: Vec::new(),
+        }
+    }
+
     fn add(&mut self, outcome: Result<Report, Failure>) {
         self.runs += 1;
         match outcome {
@@ -261,9 +315,25 @@ impl Totals {
                 self.simulated_us += report.simulated_us;
                 self.operations += report.operations;
                 self.coverage.add(&report.coverage);
+                self.verdicts.add(&report.verdicts);
             }
-            Err(failure) => self.failures.push(failure),
+            Err(failure) => {
+                self.verdicts.add(&failure.verdicts);
+                self.failures.push(failure);
+            }
         }
+    }
+
+    /// Describes each rule that has judged too few of the runs. `changes` are the flags with which
+    /// the runs were played.
+    fn blind_rules(&self, changes: &Changes) -> Vec<String> {
+        let mut lines: Vec<String> =
+            self.verdicts.blind().iter().map(ToString::to_string).collect();
+        if self.runs >= SEEDS_FOR_ALL_RULES && changes.is_empty() {
+            let idle = self.verdicts.never_judged().into_iter();
+            lines.extend(idle.map(|rule| format!("{rule} has judged none of the runs")));
+        }
+        lines
     }
 
     fn line(&self, of: u64, took: Duration) -> String {
@@ -293,7 +363,12 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let began = Instant::now();
     let totals = play_on_threads(arguments, first, count, jobs, began);
+    print_line(&totals.verdicts.to_string());
     print_line(&totals.line(count, began.elapsed()));
+    let blind_rules = totals.blind_rules(&arguments.changes);
+    for line in &blind_rules {
+        print_line(line);
+    }
     for failure in &totals.failures {
         print_line(&format!("{failure}\n{}", arguments.changes.how_to_see(failure.seed)));
     }
@@ -302,7 +377,7 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     {
         shrink_failure(arguments, failure.clone());
     }
-    if !totals.failures.is_empty() {
+    if !totals.failures.is_empty() || !blind_rules.is_empty() {
         return ExitCode::FAILURE;
     }
     let missing = totals.coverage.missing();
@@ -322,7 +397,7 @@ fn play_on_threads(
     let next = AtomicU64::new(0);
     let stop = AtomicBool::new(false);
     let (outcomes, received) = channel();
-    let mut totals = Totals::default();
+    let mut totals = Totals::new();
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             let outcomes = outcomes.clone();
@@ -434,9 +509,36 @@ mod tests {
             "sim --seeds 0",
             "sim --shrink --keep-going",
             "sim --set colour=3",
+            "sim --only-rule safety",
         ] {
             assert!(parse(words).is_err(), "{words}");
         }
+    }
+
+    #[test]
+    fn only_the_chosen_rule_is_on() {
+        let rules_on = |name| {
+            let plan = parse(&format!("sim --only-rule {name}")).unwrap().changes.plan(1);
+            Rule::ALL.iter().copied().filter(|it| !plan.rules_off.contains(it)).collect::<Vec<_>>()
+        };
+        assert_eq!(rules_on("progress"), [Rule::Progress]);
+        assert_eq!(rules_on("assertion"), []);
+    }
+
+    #[test]
+    fn a_batch_fails_if_a_rule_skips_too_many_runs_or_never_has_its_subject() {
+        let changes = parse("sim").unwrap().changes;
+        let mut totals = Totals::new();
+        let mut verdicts: tenure_sim::Verdicts =
+            Rule::ALL.iter().map(|rule| (rule.name(), Verdict::Passed)).collect();
+        verdicts.insert("leader-moves", Verdict::Skipped("exempt"));
+        verdicts.insert("progress", Verdict::Skipped("why"));
+        verdicts.remove("calm");
+        (0..100).for_each(|_| totals.verdicts.add(&verdicts));
+        let skipped = "progress has skipped 100 of the 100 runs with its subject, over a fifth";
+        assert_eq!(totals.blind_rules(&changes), [skipped]);
+        totals.runs = SEEDS_FOR_ALL_RULES;
+        assert!(totals.blind_rules(&changes).contains(&"calm has judged none of the runs".into()));
     }
 
     #[test]

@@ -3,13 +3,12 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use tenure_sim::{Intervention, Plan, Run};
+use tenure_sim::{Intervention, Plan, Rule, Run};
 
 use crate::engine::Engine;
 use crate::order::{RunSpec, Source};
 use crate::recorder::Recorder;
 use crate::recording::{Recording, Verdict};
-use crate::settings::CALM_RULE;
 use crate::{beside, paper};
 
 /// The maximum length of the recording of a run that is generated from a seed, in simulated
@@ -26,7 +25,7 @@ pub(crate) fn begin(order: &RunSpec) -> (Run, Plan, u64) {
         Source::Seed(seed) => {
             let mut plan = Plan::from_seed(seed);
             if !order.added.is_empty() {
-                plan.rules_off.push(CALM_RULE);
+                plan.rules_off.push(Rule::Calm);
             }
             (plan, MAX_LENGTH_US)
         }

@@ -6,7 +6,7 @@
 
 use tenure_lab_models::raft::Switch;
 use tenure_replica::{EarlyCommit, LaneBounds, LeaderPlacement};
-use tenure_sim::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan};
+use tenure_sim::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan, Rule};
 
 use crate::engine::Engine;
 
@@ -17,11 +17,6 @@ const MAX_MACHINES: u64 = 9;
 /// The time, in microseconds, by which the simulator's fault injection phase is extended past the
 /// end of the recording, so that the phases after it are never recorded.
 const BEYOND_US: u64 = 10_000_000;
-
-/// The name of the simulator's check that, without random faults, the leader is stable and every
-/// request gets a response. Scripted and user-added faults may prevent both, so such runs disable
-/// this check.
-pub(crate) const CALM_RULE: &str = "calm";
 
 /// The settings of a scene. Times are in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -257,7 +252,7 @@ impl Settings {
         plan.cluster.max_clock_drift_ppm = 0;
         plan.cluster.mean_apply_us = 0;
         plan.cluster.publish_names = false;
-        plan.rules_off = vec![CALM_RULE];
+        plan.rules_off = vec![Rule::Calm];
         self.set_replica(&mut plan);
         plan
     }

@@ -22,6 +22,7 @@
 #![warn(missing_docs)]
 
 mod plan;
+mod rule;
 mod swarm;
 
 pub mod exhaustive;
@@ -37,7 +38,7 @@ mod observers;
 mod workload;
 mod world;
 
-pub use checkers::{Violation, rules};
+pub use checkers::Violation;
 pub use coverage::{Coverage, Mark};
 pub use intervention::Intervention;
 pub use observation::{
@@ -46,11 +47,13 @@ pub use observation::{
 };
 pub use observers::Listener;
 pub use plan::{ClientPlan, Plan, Weights};
+pub use rule::{Rule, UnknownRule};
 pub use run::{Failure, Report, Run, Sink, run, run_traced};
 pub use shrink::{Setting, Shrunk, UnknownSetting, shrink};
 pub use tenure_sim_cluster::{
     ClusterPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, machine_of,
 };
+pub use tenure_verdicts::{Table, Verdict, Verdicts};
 pub use workload::{
     Action, ClientResponse, Content, Expected, Filter, Frame, KeyState, LeaseAction, LockStep,
     OperationId, Response, Selection, Side, ZooKeeperAction,

@@ -5,8 +5,9 @@ use std::hash::Hasher;
 
 use tenure_sim_cluster::TraceHash;
 use tenure_sim_cluster::history::History;
+use tenure_verdicts::Verdicts;
 
-use crate::checkers::{Checkers, Moment, Violation};
+use crate::checkers::{Checkers, Judge, Moment, Violation};
 use crate::coverage::Coverage;
 use crate::observation::{Activity, Detail, Observation, hash_observation};
 use crate::plan::Plan;
@@ -20,6 +21,7 @@ pub type Listener = Box<dyn FnMut(u64, &Observation<'_>)>;
 pub(crate) struct Observers {
     plan: Plan,
     checkers: Checkers,
+    judge: Judge,
     coverage: Coverage,
     hash: TraceHash,
     violation: Option<Violation>,
@@ -49,6 +51,7 @@ impl Observers {
         Observers {
             plan: plan.clone(),
             checkers: Checkers::default(),
+            judge: Judge::new(plan.rules_off.clone()),
             coverage: Coverage::default(),
             hash: TraceHash::default(),
             violation: None,
@@ -78,7 +81,7 @@ impl Observers {
             hash_observation(observation, &mut self.hash);
         }
         self.coverage.observe(observation);
-        let moment = Moment { at_us, plan: &self.plan, history };
+        let moment = Moment { at_us, plan: &self.plan, history, judge: &self.judge };
         self.violation = self.checkers.observe(&moment, observation).err();
     }
 
@@ -90,6 +93,11 @@ impl Observers {
     /// The first violation that a checker has found, if any.
     pub(crate) fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
+    }
+
+    /// The verdict of each rule whose subject has occurred so far.
+    pub(crate) fn verdicts(&self) -> Verdicts {
+        self.judge.verdicts()
     }
 
     /// The counts of the noteworthy situations, such as elections, that have occurred in the run.

@@ -6,6 +6,8 @@
 
 use tenure_sim_cluster::ClusterPlan;
 
+use crate::rule::Rule;
+
 /// The parameters of a run, all fixed before it begins. All further randomness comes from the seed.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -45,9 +47,8 @@ pub struct Plan {
     /// member randomly picks three settings at every start: the minimum size of such a value, the
     /// file size and the cache size.
     pub has_value_files: bool,
-    /// The short names of the checkers' rules whose violations are ignored (see
-    /// [`rules`](crate::rules)).
-    pub rules_off: Vec<&'static str>,
+    /// The rules whose violations are ignored.
+    pub rules_off: Vec<Rule>,
 }
 
 impl Plan {

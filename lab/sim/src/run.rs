@@ -11,6 +11,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tenure_raft::NodeId;
+use tenure_verdicts::Verdicts;
 
 use crate::checkers::Violation;
 use crate::coverage::Coverage;
@@ -64,6 +65,8 @@ pub struct Report {
     pub trace_hash: u64,
     /// The counts of the noteworthy situations, such as elections, that occurred in the run.
     pub coverage: Coverage,
+    /// The verdict of each rule whose subject occurred in the run.
+    pub verdicts: Verdicts,
 }
 
 /// The result of a run with a violation.
@@ -75,6 +78,8 @@ pub struct Failure {
     pub at_us: u64,
     /// The violated rule, and a description of the violation.
     pub violation: Violation,
+    /// The verdict of each rule whose subject occurred up to the violation.
+    pub verdicts: Verdicts,
 }
 
 impl std::fmt::Display for Failure {
@@ -261,6 +266,7 @@ impl Run {
             seed: self.world.workload.plan.cluster.seed,
             at_us: self.now_us(),
             violation,
+            verdicts: self.world.workload.observers.verdicts(),
         })
     }
 
@@ -277,6 +283,7 @@ impl Run {
             checkpoint_bytes: self.world.checkpoint_bytes(),
             trace_hash: observers.hash(),
             coverage: observers.coverage().clone(),
+            verdicts: observers.verdicts(),
         }
     }
 

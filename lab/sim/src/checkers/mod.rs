@@ -4,17 +4,21 @@
 //! Checkers look at what the members send, return and report, and at what their disks have synced.
 //! Only a few check a member's internal beliefs, because the member acts on them. All are
 //! incremental: they make a few comparisons for each observation, and do not scan logs. To add a
-//! checker, write its file and add it to the list below.
+//! checker, write its file, add it to the list below, and add its rules to [`Rule`](crate::Rule).
 
 mod checker;
 mod cluster;
+mod judge;
 mod kv;
 mod raft;
+mod violation;
 mod zookeeper;
 
 use checker::Checker;
-pub use checker::Violation;
-pub(crate) use checker::{Moment, Verdict, require};
+pub(crate) use checker::Moment;
+pub(crate) use judge::Judge;
+pub(crate) use violation::CheckResult;
+pub use violation::Violation;
 
 use crate::observation::Observation;
 
@@ -26,9 +30,6 @@ macro_rules! checkers {
             $($name: $checker,)*
         }
 
-        /// The short names of all rules, by checker.
-        const RULES: &[&[&str]] = &[$(<$checker>::RULES,)*];
-
         impl Checkers {
             /// Passes an observation to each checker in turn, and returns the first violation of a
             /// rule that is not switched off.
@@ -36,10 +37,8 @@ macro_rules! checkers {
                 &mut self,
                 moment: &Moment<'_>,
                 observation: &Observation<'_>,
-            ) -> Verdict {
-                $(if let Err(violation) = self.$name.observe(moment, observation) {
-                    heed(moment, violation)?;
-                })*
+            ) -> CheckResult {
+                $(self.$name.observe(moment, observation)?;)*
                 Ok(())
             }
         }
@@ -83,34 +82,4 @@ checkers! {
     recovery: cluster::recovery::RecoveryChecker,
     calm: cluster::calm::Calm,
     convergence: cluster::convergence::Convergence,
-}
-
-/// The short names of all rules.
-pub fn rules() -> impl Iterator<Item = &'static str> {
-    RULES.iter().flat_map(|rules| rules.iter().copied())
-}
-
-/// Returns the violation as an error, unless the run's `Plan` disables the violated rule.
-#[cold]
-fn heed(moment: &Moment<'_>, violation: Violation) -> Verdict {
-    let is_off = moment.plan.rules_off.contains(&violation.checker);
-    if is_off { Ok(()) } else { Err(violation) }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn rule_names_are_unique_and_kebab_case() {
-        let names: Vec<&str> = rules().collect();
-        assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
-        assert!(
-            names
-                .iter()
-                .all(|name| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-'))
-        );
-    }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tenure_raft::{Entry, EntryId, Index, NodeId, ReadId, RoleKind, Term};
 
 use super::server::{Output, Server};
-use crate::checkers::{Verdict, require};
+use crate::checkers::{CheckResult, Violation};
 
 /// The facts that the safety checks need about the steps that led to a state: past leaders,
 /// entries, commits and pending reads.
@@ -26,7 +26,12 @@ pub(super) struct History {
 
 impl History {
     /// Records a step of a server, and checks the safety properties.
-    pub(super) fn record(&mut self, before: &Server, after: &Server, output: &Output) -> Verdict {
+    pub(super) fn record(
+        &mut self,
+        before: &Server,
+        after: &Server,
+        output: &Output,
+    ) -> CheckResult {
         let id = after.node.id();
         let term = after.node.current_term();
         if let Some(read) = output.begun_read {
@@ -71,7 +76,7 @@ impl History {
         Ok(())
     }
 
-    fn match_log(&mut self, id: NodeId, log: &[Entry]) -> Verdict {
+    fn match_log(&mut self, id: NodeId, log: &[Entry]) -> CheckResult {
         let mut previous = EntryId::default();
         for entry in log {
             let known = self.entries.entry(entry.id).or_insert_with(|| (entry.clone(), previous));
@@ -83,7 +88,7 @@ impl History {
         Ok(())
     }
 
-    fn commit(&mut self, id: NodeId, entry: EntryId, term: Term) -> Verdict {
+    fn commit(&mut self, id: NodeId, entry: EntryId, term: Term) -> CheckResult {
         let Some((known, since)) = self.committed.get_mut(entry.index.0 as usize - 1) else {
             self.committed.push((entry, term));
             return Ok(());
@@ -94,7 +99,7 @@ impl History {
         })
     }
 
-    fn check_completeness(&self) -> Verdict {
+    fn check_completeness(&self) -> CheckResult {
         for (&term, (leader, log)) in &self.leaders {
             let lacked =
                 self.committed.iter().find(|(entry, since)| *since < term && !log.contains(entry));
@@ -110,4 +115,9 @@ impl History {
         }
         Ok(())
     }
+}
+
+/// Returns a violation of the rule named `checker` if `holds` is false.
+fn require(checker: &'static str, holds: bool, cause: impl FnOnce() -> String) -> CheckResult {
+    if holds { Ok(()) } else { Err(Violation { checker, cause: cause() }) }
 }

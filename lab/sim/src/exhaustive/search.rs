@@ -15,7 +15,7 @@ use tenure_sim_cluster::TraceHash;
 use super::history::History;
 use super::scenarios::{MAX_SERVERS, Scenario};
 use super::server::{Input, Output, Server};
-use crate::checkers::{Verdict, Violation};
+use crate::checkers::{CheckResult, Violation};
 use crate::machine_of;
 
 type Table<K, V> = HashMap<K, V, BuildHasherDefault<TraceHash>>;
@@ -198,7 +198,7 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
 impl Model<'_> {
     /// Builds the initial state of the search, which includes electing the scenario's first leader,
     /// if it has one.
-    fn first_state(&mut self) -> Verdict<State> {
+    fn first_state(&mut self) -> CheckResult<State> {
         let network = self.networks.id(Vec::new());
         let history = self.histories.id(History::default());
         let mut state = State { servers: [0; MAX_SERVERS], network, history, used: 0 };
@@ -216,7 +216,7 @@ impl Model<'_> {
 
     /// Applies `input` at `server`, completes all writes, and delivers each resulting message once.
     /// Those messages are not delivered again later.
-    fn settle(&mut self, mut state: State, server: usize, input: Input) -> Verdict<State> {
+    fn settle(&mut self, mut state: State, server: usize, input: Input) -> CheckResult<State> {
         let network = state.network;
         let input = self.inputs.id(input);
         let sync = self.inputs.id(Input::Sync);
@@ -251,7 +251,7 @@ impl Model<'_> {
 
     /// Returns the state after `input` happens at `server`; `None` if the input cannot happen, or
     /// exceeds the scenario's bounds, such as its highest term.
-    fn next(&mut self, mut state: State, server: usize, input: Id) -> Verdict<Option<State>> {
+    fn next(&mut self, mut state: State, server: usize, input: Id) -> CheckResult<Option<State>> {
         let before = state.servers[server];
         let Some(step) = self.step(before, input)? else { return Ok(None) };
         state.servers[server] = step.after;
@@ -279,7 +279,7 @@ impl Model<'_> {
         Ok(Some(state))
     }
 
-    fn step(&mut self, before: Id, input: Id) -> Verdict<Option<Rc<Step>>> {
+    fn step(&mut self, before: Id, input: Id) -> CheckResult<Option<Rc<Step>>> {
         if let Some(step) = self.steps.get(&(before, input)) {
             return Ok(step.clone());
         }

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use tenure_sim::{Detail, Plan, run, run_traced};
+use tenure_sim::{Detail, Plan, Rule, run, run_traced};
 
 use crate::recorded::seeds;
 
@@ -54,6 +54,6 @@ fn a_rule_that_is_off_is_not_checked() {
     };
     let mut plan =
         (1..100).map(hasty).find(is_broken).expect("nothing can make progress in no time");
-    plan.rules_off = vec!["progress"];
+    plan.rules_off = vec![Rule::Progress];
     run(plan).unwrap();
 }

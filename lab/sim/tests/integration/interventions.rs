@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use tenure_sim::{Action, Activity, ClientResponse, Intervention, Observation, Plan, Run};
+use tenure_sim::{Action, Activity, ClientResponse, Intervention, Observation, Plan, Rule, Run};
 
 use crate::recorded::seeds;
 
@@ -49,7 +49,7 @@ fn intervention_changes_only_later_events() {
 fn a_machine_that_was_taken_down_stays_down_until_it_is_started() {
     let mut quiet = Plan::calm(1);
     (quiet.cluster.members, quiet.faults_us, quiet.clients.count) = (3, 10_000_000, 0);
-    quiet.rules_off.push("calm");
+    quiet.rules_off.push(Rule::Calm);
     let mut run = Run::new(quiet);
     run.intervene(3_000_000, Intervention::Crash { machine: 0, crash: tenure_disk::Crash::Power });
     run.intervene(6_000_000, Intervention::Start { machine: 0 });
@@ -84,7 +84,7 @@ fn intervention_on_an_unknown_machine_is_rejected() {
 fn l2_resent_write_is_executed_once() {
     let mut quiet = Plan::calm(1);
     (quiet.cluster.members, quiet.faults_us, quiet.clients.count) = (3, 10_000_000, 0);
-    quiet.rules_off.push("calm");
+    quiet.rules_off.push(Rule::Calm);
     let mut run = Run::new(quiet);
     let put = Action::Put { key: 0 };
     run.intervene(2_000_000, Intervention::Send { machine: 1, client: 7, action: put });

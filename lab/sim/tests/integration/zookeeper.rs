@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use tenure_kv::zookeeper::{Output, Response};
-use tenure_sim::{Activity, Intervention, Observation, Plan, Run, Traffic, ZooKeeperAction};
+use tenure_sim::{Activity, Intervention, Observation, Plan, Rule, Run, Traffic, ZooKeeperAction};
 use tenure_store::znodes::Code;
 
 use crate::recorded::seeds;
@@ -21,7 +21,7 @@ fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     let mut plan = Plan::calm(seed);
     (plan.cluster.members, plan.faults_us, plan.clients.count, plan.zookeeper_clients) =
         (3, 2 * LASTS_US, 0, 0);
-    plan.rules_off.push("calm");
+    plan.rules_off.push(Rule::Calm);
     // An operator's transfer to a stalled member delays renewals by an election timeout (ADR 44).
     plan.cluster.faults.transfer_us = None;
     let mut run = Run::new(plan);

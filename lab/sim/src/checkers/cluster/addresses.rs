@@ -5,39 +5,40 @@ use std::collections::BTreeSet;
 use tenure_raft::{Configuration, Index, NodeId};
 use tenure_replica::MemberInfo;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Observation};
+use crate::rule::Rule;
 use crate::workload::Content;
-
-const UNIQUE: &str = "addresses-unique";
 
 /// Checks that the peer URLs in every committed configuration are unique.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct AddressesUnique;
 
 impl Checker for AddressesUnique {
-    const RULES: &'static [&'static str] = &[UNIQUE];
-
     #[inline]
-    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             Observation::Workload(Activity::Committed {
                 content: Content::Configuration(members),
                 ..
-            }) => check_unique(members),
+            }) => check_unique(moment.judge, members),
             _ => Ok(()),
         }
     }
 }
 
 /// Checks that no peer URL occurs twice in `configuration`.
-fn check_unique(configuration: &Configuration) -> Verdict {
+fn check_unique(judge: &Judge, configuration: &Configuration) -> CheckResult {
     let mut seen = BTreeSet::new();
     let mut urls = configuration
         .members()
         .flat_map(|id| MemberInfo::from_configuration(configuration, id).peer_urls);
     let twice = urls.find(|url| !seen.insert(url.clone()));
-    require(UNIQUE, twice.is_none(), || format!("two of {configuration} are reached at {twice:?}"))
+    judge.require(Rule::AddressesUnique, twice.is_none(), || {
+        format!("two of {configuration} are reached at {twice:?}")
+    })
 }
 
 /// Whether a member other than `by_others_than` has one of `urls` in any of the configurations
@@ -78,8 +79,11 @@ mod tests {
 
     #[test]
     fn two_members_with_the_same_address_are_detected() {
-        check_unique(&reached_at(&[(1, 1), (2, 2)])).unwrap();
-        assert_eq!(check_unique(&reached_at(&[(1, 1), (2, 1)])).unwrap_err().checker, UNIQUE);
+        check_unique(&Judge::default(), &reached_at(&[(1, 1), (2, 2)])).unwrap();
+        assert_eq!(
+            check_unique(&Judge::default(), &reached_at(&[(1, 1), (2, 1)])).unwrap_err().checker,
+            Rule::AddressesUnique.name()
+        );
     }
 
     #[test]

@@ -8,12 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenure_raft::{Envelope, Event, Message, Node, NodeId, RoleKind, Term};
 use tenure_replica::PeerMessage;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, MemberView, Observation};
 use crate::plan::Plan;
+use crate::rule::Rule;
 use crate::workload::{ClientResponse, Response};
 
-const CALM: &str = "calm";
 /// The number of resent entries that the checker tolerates in a run without faults, per follower
 /// and change of leader.
 const MAX_HANDED_OVER: u64 = 8;
@@ -61,10 +63,8 @@ struct WorkCounts {
 }
 
 impl Checker for Calm {
-    const RULES: &'static [&'static str] = &[CALM];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             Observation::Sent { message: PeerMessage::Raft(envelope), .. }
                 if envelope.message.is_for_early_commit() =>
@@ -96,7 +96,7 @@ impl Checker for Calm {
                 ..
             }) => self.unknown += 1,
             Observation::Workload(Activity::FaultsEnded { members }) if moment.plan.is_calm() => {
-                return self.check(moment.at_us, moment.plan, members);
+                return self.check(moment.judge, moment.at_us, moment.plan, members);
             }
             _ => {}
         }
@@ -132,7 +132,13 @@ impl Calm {
         candidates.is_some_and(|candidates| candidates.len() > 1)
     }
 
-    fn check(&self, now_us: u64, plan: &Plan, members: &[MemberView<'_>]) -> Verdict {
+    fn check(
+        &self,
+        judge: &Judge,
+        now_us: u64,
+        plan: &Plan,
+        members: &[MemberView<'_>],
+    ) -> CheckResult {
         let Calm { elections, transfers, unknown, .. } = *self;
         // The last transfer may still be in progress: the old leader may not have learned of the
         // election yet, or its successor may not have received the votes.
@@ -140,12 +146,12 @@ impl Calm {
             members.iter().any(|member| member.is_transferring) || !has_leader(members);
         let is_deposed = self.is_first_contested() && elections == 2 + transfers;
         let is_in_time = elections == 1 + transfers || (is_transferring && elections == transfers);
-        require(CALM, is_in_time || is_deposed, || {
+        judge.require(Rule::Calm, is_in_time || is_deposed, || {
             format!(
                 "nothing went wrong, and there were {elections} elections and {transfers} transfers"
             )
         })?;
-        require(CALM, unknown == 0 || is_deposed || self.has_snapshot, || {
+        judge.require(Rule::Calm, unknown == 0 || is_deposed || self.has_snapshot, || {
             format!("nothing went wrong, and {unknown} operations were not answered")
         })?;
         let longest_log = members.iter().map(|member| member.node().log().last_index().0).max();
@@ -157,8 +163,8 @@ impl Calm {
             reads: self.reads,
             elections,
         };
-        check_early_budget(self.early_messages, work)?;
-        check_budget(self.said, work)
+        check_early_budget(judge, self.early_messages, work)?;
+        check_budget(judge, self.said, work)
     }
 }
 
@@ -172,13 +178,13 @@ fn has_leader(members: &[MemberView<'_>]) -> bool {
 
 /// Checks that the members of a run without faults have sent no more messages and entries (`said`)
 /// than `work` requires.
-fn check_budget(said: TrafficCounts, work: WorkCounts) -> Verdict {
+fn check_budget(judge: &Judge, said: TrafficCounts, work: WorkCounts) -> CheckResult {
     let WorkCounts { members, heartbeats, log_checks, entries, reads, elections } = work;
     let followers = members - 1;
     // Each entry is sent once to each follower. Entries in flight during a transfer of leadership
     // are sent by both leaders, and once more if the second leader's arrived first.
     let handed_over = MAX_HANDED_OVER * (elections - 1);
-    require(CALM, said.entries <= followers * (entries + handed_over), || {
+    judge.require(Rule::Calm, said.entries <= followers * (entries + handed_over), || {
         format!(
             "nothing was lost, and {} entries were sent for {entries} and {followers} followers",
             said.entries
@@ -190,7 +196,7 @@ fn check_budget(said: TrafficCounts, work: WorkCounts) -> Verdict {
     // its response, and the leader broadcasts the members' durable indexes as often.
     let to_each = 2 * heartbeats + 3 * log_checks + 3 * entries + 2 * reads + 8 * elections;
     let budget = followers * to_each + 2 * (entries + reads);
-    require(CALM, said.messages <= budget, || {
+    judge.require(Rule::Calm, said.messages <= budget, || {
         format!(
             "nothing was lost, and {} messages were sent, where {budget} are enough: {work:?}",
             said.messages
@@ -199,13 +205,13 @@ fn check_budget(said: TrafficCounts, work: WorkCounts) -> Verdict {
 }
 
 /// Checks that early commit has taken no more `messages` than `work` requires.
-fn check_early_budget(messages: u64, work: WorkCounts) -> Verdict {
+fn check_early_budget(judge: &Judge, messages: u64, work: WorkCounts) -> CheckResult {
     let WorkCounts { members, heartbeats, entries, reads, .. } = work;
     let followers = members - 1;
     // Followers contact each other only if one of them and the leader are no majority.
     let peers = if members > 3 { followers - 1 } else { 0 };
     let budget = followers * (heartbeats + (1 + peers) * entries) + (1 + 2 * peers) * reads;
-    require(CALM, messages <= budget, || {
+    judge.require(Rule::Calm, messages <= budget, || {
         format!("early commit took {messages} messages, where {budget} are enough: {work:?}")
     })
 }
@@ -226,17 +232,24 @@ mod tests {
             reads: 2,
             elections: 1,
         };
-        check_budget(TrafficCounts { messages: 100, entries: 10 }, work).unwrap();
+        check_budget(&Judge::default(), TrafficCounts { messages: 100, entries: 10 }, work)
+            .unwrap();
         assert_eq!(
-            check_budget(TrafficCounts { messages: 100, entries: 11 }, work).unwrap_err().checker,
-            CALM
+            check_budget(&Judge::default(), TrafficCounts { messages: 100, entries: 11 }, work)
+                .unwrap_err()
+                .checker,
+            Rule::Calm.name()
         );
         check_budget(
+            &Judge::default(),
             TrafficCounts { messages: 100, entries: 11 },
             WorkCounts { elections: 2, ..work },
         )
         .unwrap();
-        assert!(check_budget(TrafficCounts { messages: 200, entries: 10 }, work).is_err());
+        assert!(
+            check_budget(&Judge::default(), TrafficCounts { messages: 200, entries: 10 }, work)
+                .is_err()
+        );
     }
 
     #[test]

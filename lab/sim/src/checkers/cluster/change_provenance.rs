@@ -11,12 +11,11 @@ use tenure_raft::{Configuration, Event, Index, Learner, NodeId, RoleKind, Term, 
 use tenure_replica::{MemberChange, MemberInfo, PeerMessage, RequestId};
 use tenure_sim_cluster::quorum::can_decide;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{MemberView, Observation};
-
-const CHECKER: &str = "change-was-requested";
-const REACHABLE: &str = "quorum-stays-reachable";
-const CAUGHT_UP: &str = "new-voter-caught-up";
+use crate::rule::Rule;
 
 /// An operator's request for a membership change.
 #[derive(Clone, Debug)]
@@ -57,10 +56,8 @@ pub(crate) struct ChangeProvenance {
 }
 
 impl Checker for ChangeProvenance {
-    const RULES: &'static [&'static str] = &[CHECKER, REACHABLE, CAUGHT_UP];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             Observation::Arrived { member, from, message, is_heard: true } => {
                 self.heard_us.insert((member.id(), *from), moment.at_us);
@@ -115,7 +112,12 @@ impl ChangeProvenance {
         later.checked_sub(1).map_or(Index(0), |last| self.committed[last].1)
     }
 
-    fn on_event(&mut self, moment: &Moment<'_>, member: &MemberView<'_>, event: &Event) -> Verdict {
+    fn on_event(
+        &mut self,
+        moment: &Moment<'_>,
+        member: &MemberView<'_>,
+        event: &Event,
+    ) -> CheckResult {
         let node = member.node();
         let id = member.id();
         match event {
@@ -142,7 +144,8 @@ impl ChangeProvenance {
     }
 
     /// Checks a configuration that a leader has just created and started to use.
-    fn on_begun(&self, moment: &Moment<'_>, member: &MemberView<'_>) -> Verdict {
+    fn on_begun(&self, moment: &Moment<'_>, member: &MemberView<'_>) -> CheckResult {
+        let judge = moment.judge;
         let node = member.node();
         let history = moment.history;
         let log = node.log();
@@ -162,10 +165,10 @@ impl ChangeProvenance {
             heard_us.is_some_and(|heard_us| heard_us + recent_us >= moment.at_us)
         };
         let begun = Begun { leader: node.id(), term: node.current_term(), before, next };
-        self.check_begun(moment.plan.cluster.replica.max_learners, &begun, responds)?;
+        self.check_begun(judge, moment.plan.cluster.replica.max_learners, &begun, responds)?;
         // The last round of catching up took at most one election timeout, and no more time has
         // passed since.
-        self.check_caught_up(&begun, moment.at_us, 2 * recent_us, |id, index| {
+        self.check_caught_up(judge, &begun, moment.at_us, 2 * recent_us, |id, index| {
             let entry = history.committed.id_at(index);
             if id == node.id() { log.matches(entry) } else { history.disks.log_of(id).holds(entry) }
         })
@@ -176,10 +179,11 @@ impl ChangeProvenance {
     /// the leader.
     fn check_begun(
         &self,
+        judge: &Judge,
         max_learners: usize,
         begun: &Begun<'_>,
         responds: impl Fn(NodeId) -> bool,
-    ) -> Verdict {
+    ) -> CheckResult {
         let &Begun { leader, term, before, next } = begun;
         let by_itself = promotes(before, next) || self.publishes(before, next);
         let asked = self.asked_in(term).iter();
@@ -188,7 +192,7 @@ impl ChangeProvenance {
             wanted.makes(before, next) && !(is_full && wanted.adds_one_that_waits())
         };
         let mut fitting = asked.filter(|(wanted, _)| fits(wanted)).peekable();
-        require(CHECKER, by_itself || fitting.peek().is_some(), || {
+        judge.require(Rule::ChangeWasRequested, by_itself || fitting.peek().is_some(), || {
             format!(
                 "{leader} makes {next} of {before}, which nobody has asked it for in term {term}"
             )
@@ -197,7 +201,7 @@ impl ChangeProvenance {
         let is_forced = fitting.any(|(_, force)| *force) || before.has_same_members(next);
         let target = Configuration { old_voters: None, ..next.clone() };
         let is_reachable = can_decide(&target, |id| id == leader || responds(id));
-        require(REACHABLE, is_forced || is_reachable, || {
+        judge.require(Rule::QuorumStaysReachable, is_forced || is_reachable, || {
             format!(
                 "{leader} goes from {before} to {next} unforced, \
                  and no quorum of that has answered it"
@@ -214,11 +218,12 @@ impl ChangeProvenance {
     /// that leader has been deposed.
     fn check_caught_up(
         &self,
+        judge: &Judge,
         begun: &Begun<'_>,
         now_us: u64,
         lag_us: u64,
         has: impl Fn(NodeId, Index) -> bool,
-    ) -> Verdict {
+    ) -> CheckResult {
         let &Begun { leader, term, before, next } = begun;
         let is_chosen = |(wanted, _): &(Wanted, bool)| {
             matches!(wanted, Wanted::Exactly(_)) && wanted.makes(before, next)
@@ -229,7 +234,7 @@ impl ChangeProvenance {
         }
         let mut promoted = next.voters.iter().map(|(id, _)| id).filter(|&id| !before.is_voter(id));
         let behind = promoted.find(|&id| !has(id, then));
-        require(CAUGHT_UP, behind.is_none(), || {
+        judge.require(Rule::NewVoterCaughtUp, behind.is_none(), || {
             format!(
                 "{leader} makes {behind:?} a voter by {next}, which lacks {then}, long committed"
             )
@@ -379,23 +384,23 @@ mod tests {
         let checker = |next: &Configuration, term: u64| {
             let begun = Begun { term: Term(term), ..begun(&before, next) };
             provenance(replaced.clone(), false)
-                .check_begun(1, &begun, |_| true)
+                .check_begun(&Judge::default(), 1, &begun, |_| true)
                 .map_err(|broken| broken.checker)
         };
         checker(&configuration(&[(1, 1), (2, 1), (4, 2)], &[]), 3).unwrap();
         assert_eq!(
             checker(&configuration(&[(1, 1), (2, 1), (4, 2)], &[]), 4),
-            Err(CHECKER),
+            Err(Rule::ChangeWasRequested.name()),
             "asked for in another term"
         );
         assert_eq!(
             checker(&configuration(&[(1, 1), (2, 1), (4, 1)], &[]), 3),
-            Err(CHECKER),
+            Err(Rule::ChangeWasRequested.name()),
             "one vote too few"
         );
         assert_eq!(
             checker(&configuration(&[(1, 1), (2, 1), (3, 2), (4, 2)], &[]), 3),
-            Err(CHECKER),
+            Err(Rule::ChangeWasRequested.name()),
             "nobody is replaced"
         );
     }
@@ -404,16 +409,21 @@ mod tests {
     fn only_joining_learners_may_be_promoted_automatically() {
         let before = configuration(&[(1, 1)], &[(2, JOINS), (3, Learner::Waits)]);
         let checker = |next: Configuration| {
-            ChangeProvenance::default().check_begun(1, &begun(&before, &next), |_| true)
+            ChangeProvenance::default().check_begun(
+                &Judge::default(),
+                1,
+                &begun(&before, &next),
+                |_| true,
+            )
         };
         checker(configuration(&[(1, 1), (2, 2)], &[(3, Learner::Waits)])).unwrap();
         assert_eq!(
             checker(configuration(&[(1, 1), (2, 1)], &[(3, Learner::Waits)])).unwrap_err().checker,
-            CHECKER
+            Rule::ChangeWasRequested.name()
         );
         assert_eq!(
             checker(configuration(&[(1, 1), (3, 1)], &[(2, JOINS)])).unwrap_err().checker,
-            CHECKER
+            Rule::ChangeWasRequested.name()
         );
     }
 
@@ -424,10 +434,13 @@ mod tests {
         let none = configuration(&[(1, 1)], &[]);
         let add =
             |id| MemberChange::Add { id: node(id), peer_urls: Vec::new(), learner: Learner::Waits };
-        provenance(add(2), false).check_begun(1, &begun(&none, &one), |_| true).unwrap();
-        let seen =
-            provenance(add(3), false).check_begun(1, &begun(&one, &two), |_| true).unwrap_err();
-        assert_eq!(seen.checker, CHECKER);
+        provenance(add(2), false)
+            .check_begun(&Judge::default(), 1, &begun(&none, &one), |_| true)
+            .unwrap();
+        let seen = provenance(add(3), false)
+            .check_begun(&Judge::default(), 1, &begun(&one, &two), |_| true)
+            .unwrap_err();
+        assert_eq!(seen.checker, Rule::ChangeWasRequested.name());
     }
 
     #[test]
@@ -436,12 +449,16 @@ mod tests {
         let next = configuration(&[(1, 1), (2, 1)], &[]);
         let removal = || MemberChange::Remove { id: node(3) };
         let checker = |force, there: u64| {
-            provenance(removal(), force)
-                .check_begun(1, &begun(&before, &next), |id| id == node(there))
+            provenance(removal(), force).check_begun(
+                &Judge::default(),
+                1,
+                &begun(&before, &next),
+                |id| id == node(there),
+            )
         };
         checker(false, 2).unwrap();
         checker(true, 3).unwrap();
-        assert_eq!(checker(false, 3).unwrap_err().checker, REACHABLE);
+        assert_eq!(checker(false, 3).unwrap_err().checker, Rule::QuorumStaysReachable.name());
     }
 
     #[test]
@@ -452,10 +469,10 @@ mod tests {
         let mut provenance = ChangeProvenance { committed, ..ChangeProvenance::default() };
         let checker = |provenance: &ChangeProvenance, holds: u64| {
             let has = |id, index| id == node(1) || index <= Index(holds);
-            provenance.check_caught_up(&begun(&before, &next), 250, 100, has)
+            provenance.check_caught_up(&Judge::default(), &begun(&before, &next), 250, 100, has)
         };
         checker(&provenance, 5).unwrap();
-        assert_eq!(checker(&provenance, 4).unwrap_err().checker, CAUGHT_UP);
+        assert_eq!(checker(&provenance, 4).unwrap_err().checker, Rule::NewVoterCaughtUp.name());
         provenance.on_asked(Term(3), Wanted::Exactly(next.clone()), false);
         checker(&provenance, 4).unwrap();
     }
@@ -475,10 +492,10 @@ mod tests {
         let next = with_info(&before, 2, &MemberInfo { peer_urls, ..MemberInfo::default() });
         let checker = |term| {
             let begun = Begun { term: Term(term), ..begun(&before, &next) };
-            provenance.check_begun(1, &begun, |_| true)
+            provenance.check_begun(&Judge::default(), 1, &begun, |_| true)
         };
         checker(3).unwrap();
-        assert_eq!(checker(4).unwrap_err().checker, CHECKER);
+        assert_eq!(checker(4).unwrap_err().checker, Rule::ChangeWasRequested.name());
     }
 
     #[test]
@@ -492,12 +509,19 @@ mod tests {
         let checker = |info: MemberInfo| {
             let next = with_info(&before, 2, &info);
             provenance
-                .check_begun(1, &begun(&before, &next), |_| true)
+                .check_begun(&Judge::default(), 1, &begun(&before, &next), |_| true)
                 .map_err(|broken| broken.checker)
         };
         let told = MemberInfo { peer_urls: known.peer_urls.clone(), ..said.clone() };
         checker(told.clone()).unwrap();
-        assert_eq!(checker(said), Err(CHECKER), "its address for members is forgotten");
-        assert_eq!(checker(MemberInfo { name: "m3".into(), ..told }), Err(CHECKER));
+        assert_eq!(
+            checker(said),
+            Err(Rule::ChangeWasRequested.name()),
+            "its address for members is forgotten"
+        );
+        assert_eq!(
+            checker(MemberInfo { name: "m3".into(), ..told }),
+            Err(Rule::ChangeWasRequested.name())
+        );
     }
 }

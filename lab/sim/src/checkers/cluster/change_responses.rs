@@ -15,15 +15,11 @@ use tenure_sim_cluster::history::History;
 
 use super::addresses::were_taken;
 use super::change_provenance::waiting;
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{MemberView, Observation};
-
-const PASSED_ON: &str = "change-forwarded-verbatim";
-const NOT_DONE: &str = "definite-failure-is-definite";
-const REPLY: &str = "no-cross-incarnation-reply";
-const IN_VAIN: &str = "no-stale-change";
-const DONE: &str = "done-change-was-made";
-const REFUSAL: &str = "refusal-is-true";
+use crate::rule::Rule;
 
 /// The outcome of a membership change, as a member reports it to the operator.
 type Outcome = Result<ChangeApplied, ChangeFailure>;
@@ -53,10 +49,9 @@ pub(crate) struct ChangeResponses {
 }
 
 impl Checker for ChangeResponses {
-    const RULES: &'static [&'static str] = &[PASSED_ON, NOT_DONE, REPLY, IN_VAIN, DONE, REFUSAL];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             Observation::ChangeAsked { member, request, change, force } => {
                 let asked = Asked::new(moment.history, member, change, *force);
@@ -64,7 +59,7 @@ impl Checker for ChangeResponses {
             }
             Observation::Sent { member, message: PeerMessage::ChangeMembers(message), .. } => {
                 if let Some(asked) = self.asked.get_mut(&(member.id(), message.number)) {
-                    return asked.on_sent(message);
+                    return asked.on_sent(judge, message);
                 }
             }
             Observation::Arrived {
@@ -89,7 +84,7 @@ impl Checker for ChangeResponses {
             }
             Observation::ChangeCompleted { member, request, outcome, .. } => {
                 if let Some(asked) = self.asked.remove(&(member.id(), *request)) {
-                    asked.check_outcome(member.id(), outcome)?;
+                    asked.check_outcome(judge, member.id(), outcome)?;
                     return check_true(moment, member, &asked, outcome);
                 }
             }
@@ -119,17 +114,19 @@ impl Asked {
 
     /// Records that the request is forwarded to a leader, and checks that it is forwarded
     /// unchanged.
-    fn on_sent(&mut self, message: &ChangeMembers) -> Verdict {
+    fn on_sent(&mut self, judge: &Judge, message: &ChangeMembers) -> CheckResult {
         self.is_sent = true;
-        require(PASSED_ON, message.change == self.change && message.force == self.force, || {
-            format!("{self:?} is passed on as {message:?}")
-        })
+        judge.require(
+            Rule::ChangeForwardedVerbatim,
+            message.change == self.change && message.force == self.force,
+            || format!("{self:?} is passed on as {message:?}"),
+        )
     }
 
     /// Checks that the member `id` can know the outcome that it reports. For example, a success
     /// needs a leader's decision, and a forwarded request cannot be reported as certainly not
     /// executed.
-    fn check_outcome(&self, id: NodeId, outcome: &Outcome) -> Verdict {
+    fn check_outcome(&self, judge: &Judge, id: NodeId, outcome: &Outcome) -> CheckResult {
         // A member may refuse a request that it has not forwarded, based on its own state.
         let is_explained = match outcome {
             Ok(_) => self.has_response,
@@ -137,20 +134,20 @@ impl Asked {
             Err(ChangeFailure::Failed(_)) => true,
             Err(ChangeFailure::InvalidUrl(_)) => false,
         };
-        require(REPLY, is_explained, || {
+        judge.require(Rule::NoCrossIncarnationReply, is_explained, || {
             format!(
                 "{id} says what became of {:?}, and no leader has told it: {outcome:?}",
                 self.change
             )
         })?;
-        require(IN_VAIN, !(outcome.is_ok() && self.is_stale_noop), || {
+        judge.require(Rule::NoStaleChange, !(outcome.is_ok() && self.is_stale_noop), || {
             format!("{id} says that it has done what was done long ago")
         })?;
         let is_certain = match outcome {
             Err(ChangeFailure::Failed(failure)) => failure.is_certainly_not_executed(),
             Ok(_) | Err(ChangeFailure::Refused(_) | ChangeFailure::InvalidUrl(_)) => false,
         };
-        require(NOT_DONE, !(is_certain && self.is_sent), || {
+        judge.require(Rule::DefiniteFailureIsDefinite, !(is_certain && self.is_sent), || {
             let change = &self.change;
             format!(
                 "{id} has asked for {change:?} and says that it is certainly not made: {outcome:?}"
@@ -183,20 +180,27 @@ fn check_true(
     member: &MemberView<'_>,
     asked: &Asked,
     outcome: &Outcome,
-) -> Verdict {
+) -> CheckResult {
+    let judge = moment.judge;
     let Asked { change, force, committed, .. } = asked;
     let past = &moment.history.configurations;
     match outcome {
         Ok(_) => {
             let applied = Index(member.replica.store().applied_index());
-            check_done(past, member.id(), *committed, applied, &holds(change))
+            check_done(judge, past, member.id(), *committed, applied, &holds(change))
         }
         Err(ChangeFailure::Refused(ChangeRefusal::PeerUrlExists)) if is_taken(past, change) => {
             Ok(())
         }
-        Err(ChangeFailure::Refused(why)) => {
-            check_refusal(past, *committed, &moment.plan.cluster.replica, change, *force, why)
-        }
+        Err(ChangeFailure::Refused(why)) => check_refusal(
+            judge,
+            past,
+            *committed,
+            &moment.plan.cluster.replica,
+            change,
+            *force,
+            why,
+        ),
         Err(ChangeFailure::Failed(_) | ChangeFailure::InvalidUrl(_)) => Ok(()),
     }
 }
@@ -239,16 +243,17 @@ fn holds(change: &MemberChange) -> impl Fn(&Configuration) -> bool + '_ {
 /// `asked` is the commit index at the time of the request, `applied` is the applied index of the
 /// responding member, and `past` lists all committed configurations.
 fn check_done(
+    judge: &Judge,
     past: &[(Index, Configuration)],
     member: NodeId,
     asked: Index,
     applied: Index,
     holds: &dyn Fn(&Configuration) -> bool,
-) -> Verdict {
+) -> CheckResult {
     let in_force_then = past.iter().rposition(|(index, _)| *index <= asked).unwrap_or(0);
     let mut since = past[in_force_then..].iter().take_while(|(index, _)| *index <= applied);
     let was_so = since.any(|(_, configuration)| holds(configuration));
-    require(DONE, was_so, || {
+    judge.require(Rule::DoneChangeWasMade, was_so, || {
         let newest =
             past.last().map(|(_, configuration)| configuration.to_string()).unwrap_or_default();
         format!(
@@ -261,13 +266,14 @@ fn check_done(
 /// `past` lists all committed configurations, and `asked` is the commit index at the time of the
 /// request.
 fn check_refusal(
+    judge: &Judge,
     past: &[(Index, Configuration)],
     asked: Index,
     options: &Options,
     change: &MemberChange,
     force: bool,
     refusal: &ChangeRefusal,
-) -> Verdict {
+) -> CheckResult {
     let in_force_then = past.iter().rposition(|(index, _)| *index <= asked).unwrap_or(0);
     let was = |holds: &dyn Fn(&Configuration) -> bool| {
         past[in_force_then..].iter().any(|(_, then)| holds(then))
@@ -325,7 +331,7 @@ fn check_refusal(
             _,
         ) => false,
     };
-    require(REFUSAL, is_true, || {
+    judge.require(Rule::RefusalIsTrue, is_true, || {
         format!("{change:?} is refused: {refusal}, which was not so since")
     })
 }
@@ -352,12 +358,12 @@ mod tests {
         let past = [(Index(0), with_voters(&[1, 2, 3])), (Index(5), with_voters(&[1, 2]))];
         let done = |asked, applied, gone: u64| {
             let is_gone = |then: &Configuration| !then.is_member(node(gone));
-            check_done(&past, node(1), Index(asked), Index(applied), &is_gone)
+            check_done(&Judge::default(), &past, node(1), Index(asked), Index(applied), &is_gone)
         };
         done(3, 9, 3).unwrap();
         done(9, 9, 3).unwrap();
-        assert_eq!(done(3, 4, 3).unwrap_err().checker, DONE);
-        assert_eq!(done(3, 9, 1).unwrap_err().checker, DONE);
+        assert_eq!(done(3, 4, 3).unwrap_err().checker, Rule::DoneChangeWasMade.name());
+        assert_eq!(done(3, 9, 1).unwrap_err().checker, Rule::DoneChangeWasMade.name());
     }
 
     /// A voter that is only in the old half of a joint configuration is about to lose its vote, so
@@ -378,14 +384,28 @@ mod tests {
         let past = [(Index(0), with_voters(&[1])), (Index(5), with_voters(&[1, 2]))];
         let assess_since = |asked, id, refusal| {
             let change = MemberChange::Remove { id: node(id) };
-            check_refusal(&past, Index(asked), &Options::default(), &change, false, &refusal)
+            check_refusal(
+                &Judge::default(),
+                &past,
+                Index(asked),
+                &Options::default(),
+                &change,
+                false,
+                &refusal,
+            )
         };
         let checker = |id, refusal| assess_since(5, id, refusal);
         checker(3, ChangeRefusal::MemberNotFound).unwrap();
         assess_since(4, 2, ChangeRefusal::MemberNotFound).unwrap();
-        assert_eq!(checker(2, ChangeRefusal::MemberNotFound).unwrap_err().checker, REFUSAL);
-        assert_eq!(checker(2, ChangeRefusal::NoVoters).unwrap_err().checker, REFUSAL);
+        assert_eq!(
+            checker(2, ChangeRefusal::MemberNotFound).unwrap_err().checker,
+            Rule::RefusalIsTrue.name()
+        );
+        assert_eq!(
+            checker(2, ChangeRefusal::NoVoters).unwrap_err().checker,
+            Rule::RefusalIsTrue.name()
+        );
         let lost = ChangeRefusal::WouldLoseQuorum { needed: 1, of: 1, reachable: 1 };
-        assert_eq!(checker(2, lost).unwrap_err().checker, REFUSAL);
+        assert_eq!(checker(2, lost).unwrap_err().checker, Rule::RefusalIsTrue.name());
     }
 }

@@ -3,49 +3,44 @@
 
 use tenure_kv::KvReplica;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Goal, MemberView, Observation};
-
-const PROGRESS: &str = "progress";
-const CONVERGENCE: &str = "convergence";
-const CHANGE: &str = "change-completes";
-const WAITING: &str = "waiting-ends";
-const MOVES: &str = "leader-moves";
-const STAYS: &str = "leader-stays";
+use crate::rule::Rule;
 
 /// Reports goals that a healed cluster fails to reach, and compares the members' final states.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Convergence;
 
 impl Checker for Convergence {
-    const RULES: &'static [&'static str] = &[PROGRESS, CONVERGENCE, CHANGE, WAITING, MOVES, STAYS];
-
     #[inline]
-    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             Observation::Workload(Activity::Stuck { goal, .. }) => {
                 let rule = match goal {
-                    Goal::Progress => PROGRESS,
-                    Goal::Convergence => CONVERGENCE,
-                    Goal::Change => CHANGE,
-                    Goal::NobodyWaits => WAITING,
-                    Goal::LeaderMoves => MOVES,
-                    Goal::LeaderStays => STAYS,
+                    Goal::Progress => Rule::Progress,
+                    Goal::Convergence => Rule::Convergence,
+                    Goal::Change => Rule::ChangeCompletes,
+                    Goal::NobodyWaits => Rule::WaitingEnds,
+                    Goal::LeaderMoves => Rule::LeaderMoves,
+                    Goal::LeaderStays => Rule::LeaderStays,
                 };
-                require(rule, false, || observation.to_string())
+                judge.require(rule, false, || observation.to_string())
             }
-            Observation::Workload(Activity::AtRest { members }) => check_equal(members),
+            Observation::Workload(Activity::AtRest { members }) => check_equal(judge, members),
             _ => Ok(()),
         }
     }
 }
 
-fn check_equal(members: &[MemberView<'_>]) -> Verdict {
+fn check_equal(judge: &Judge, members: &[MemberView<'_>]) -> CheckResult {
     let mut first = None;
     for member in members {
         let its = member.replica.store().snapshot().hash_kv(0);
         let expected = first.get_or_insert(its);
-        require(CONVERGENCE, *expected == its, || {
+        judge.require(Rule::Convergence, *expected == its, || {
             format!(
                 "the keys of {} have another hash than those of others: {its:?}, not {expected:?}",
                 member.id()

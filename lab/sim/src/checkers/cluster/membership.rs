@@ -15,16 +15,12 @@ use tenure_replica::PeerMessage;
 use tenure_sim_cluster::CheckpointTask;
 use tenure_sim_cluster::history::History;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, MemberView, Observation};
+use crate::rule::Rule;
 use crate::workload::Content;
-
-const CHECKER: &str = "one-change-at-a-time";
-const QUORUMS: &str = "quorums-intersect";
-const SNAPSHOT: &str = "snapshot-configuration";
-const ONCE: &str = "member-id-unique";
-const IN_FORCE: &str = "newest-configuration-in-force";
-const VOTER: &str = "leader-is-voter";
 
 /// Checks the rules of membership changes: they happen one at a time through a joint configuration,
 /// quorums intersect, and each member uses the newest configuration in its log.
@@ -35,13 +31,13 @@ pub(crate) struct Membership {
 }
 
 impl Checker for Membership {
-    const RULES: &'static [&'static str] = &[CHECKER, QUORUMS, SNAPSHOT, ONCE, IN_FORCE, VOTER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let history = moment.history;
         match observation {
             Observation::Sent { message: PeerMessage::Raft(envelope), .. } => check_in_time(
+                judge,
                 envelope,
                 history.leaders.first_of(envelope.term),
                 history.committed.last_index(),
@@ -53,6 +49,7 @@ impl Checker for Membership {
             }) => {
                 // Through the service, a removed member never comes back under its id.
                 check_committed(
+                    judge,
                     &history.configurations,
                     *entry,
                     next,
@@ -61,28 +58,35 @@ impl Checker for Membership {
             }
             Observation::Started { member, .. } => {
                 self.in_force.remove(&member.id());
-                check_snapshot(history, member.id(), member.node().log().snapshot())
+                check_snapshot(judge, history, member.id(), member.node().log().snapshot())
             }
             Observation::Raft { member, event: Event::SnapshotInstalled { .. } } => {
-                check_snapshot(history, member.id(), member.node().log().snapshot())
+                check_snapshot(judge, history, member.id(), member.node().log().snapshot())
             }
             Observation::CheckpointJobBegun {
                 member, job: CheckpointTask::Take(snapshot), ..
-            } => check_snapshot(history, member.id(), snapshot),
-            Observation::Settled { member, .. } => self.on_settled(history, member),
-            Observation::Workload(Activity::AtRest { members }) => check_leader(history, members),
+            } => check_snapshot(judge, history, member.id(), snapshot),
+            Observation::Settled { member, .. } => self.on_settled(judge, history, member),
+            Observation::Workload(Activity::AtRest { members }) => {
+                check_leader(judge, history, members)
+            }
             _ => Ok(()),
         }
     }
 }
 
 impl Membership {
-    fn on_settled(&mut self, history: &History, member: &MemberView<'_>) -> Verdict {
+    fn on_settled(
+        &mut self,
+        judge: &Judge,
+        history: &History,
+        member: &MemberView<'_>,
+    ) -> CheckResult {
         let is_checked = self.in_force.get(&member.id()) == Some(member.in_force);
-        if !is_checked && check_in_force(history, member.node(), member.in_force)? {
+        if !is_checked && check_in_force(judge, history, member.node(), member.in_force)? {
             self.in_force.insert(member.id(), member.in_force.clone());
         }
-        check_stepped_down(member.node())
+        check_stepped_down(judge, member.node())
     }
 }
 
@@ -91,7 +95,12 @@ impl Membership {
 /// C1). `first_of_term` is the index of the leader's first entry.
 ///
 /// Completing a change whose joint configuration is committed does not count as beginning a change.
-fn check_in_time(envelope: &Envelope, first_of_term: Option<Index>, committed: Index) -> Verdict {
+fn check_in_time(
+    judge: &Judge,
+    envelope: &Envelope,
+    first_of_term: Option<Index>,
+    committed: Index,
+) -> CheckResult {
     let Message::AppendEntries { slice, .. } = &envelope.message else { return Ok(()) };
     if first_of_term.is_some_and(|first| first <= committed) {
         return Ok(());
@@ -101,7 +110,7 @@ fn check_in_time(envelope: &Envelope, first_of_term: Option<Index>, committed: I
         configuration.is_joint() && entry.id.term == envelope.term
     };
     let early = slice.entries().iter().find(begins);
-    require(CHECKER, early.is_none(), || {
+    judge.require(Rule::OneChangeAtATime, early.is_none(), || {
         let id = early.map(|entry| entry.id).unwrap_or_default();
         format!("{} begins a change at {id}, and no entry of its term is committed", envelope.from)
     })
@@ -110,11 +119,12 @@ fn check_in_time(envelope: &Envelope, first_of_term: Option<Index>, committed: I
 /// Checks that the newly committed configuration `next` may follow the earlier configurations in
 /// `history`.
 fn check_committed(
+    judge: &Judge,
     history: &[(Index, Configuration)],
     id: EntryId,
     next: &Configuration,
     are_ids_used_once: bool,
-) -> Verdict {
+) -> CheckResult {
     let (_, newest) = history.last().expect("there is a first one");
     let follows = match (&newest.old_voters, &next.old_voters) {
         // A change begins, from the current voters.
@@ -124,14 +134,18 @@ fn check_committed(
         (None | Some(_), None) => next.voters == newest.voters,
         (Some(_), Some(_)) => false,
     };
-    require(CHECKER, follows, || format!("{newest} is followed by {next} at {id}"))?;
+    judge.require(Rule::OneChangeAtATime, follows, || {
+        format!("{newest} is followed by {next} at {id}")
+    })?;
     let meets = next.halves().all(quorums_meet);
-    require(QUORUMS, meets, || format!("two quorums of {next} at {id} can decide apart"))?;
+    judge.require(Rule::QuorumsIntersect, meets, || {
+        format!("two quorums of {next} at {id} can decide apart")
+    })?;
     let was_member =
         |id: NodeId| history.iter().any(|(_, configuration)| configuration.is_member(id));
     let is_back = |id: NodeId| !newest.is_member(id) && was_member(id);
     let back = next.members().find(|&id| are_ids_used_once && is_back(id));
-    require(ONCE, back.is_none(), || {
+    judge.require(Rule::MemberIdUnique, back.is_none(), || {
         format!("{back:?} has been a member before, and is one again at {id}")
     })
 }
@@ -148,7 +162,12 @@ fn quorums_meet(voters: &Voters) -> bool {
 }
 
 /// Checks that a snapshot contains the configuration that was in force at its last entry.
-fn check_snapshot(history: &History, member: NodeId, snapshot: &Snapshot) -> Verdict {
+fn check_snapshot(
+    judge: &Judge,
+    history: &History,
+    member: NodeId,
+    snapshot: &Snapshot,
+) -> CheckResult {
     let at = snapshot.last_included.index;
     let Some((since, then)) = history.configurations.iter().rfind(|(index, _)| *index <= at) else {
         return Ok(());
@@ -156,16 +175,23 @@ fn check_snapshot(history: &History, member: NodeId, snapshot: &Snapshot) -> Ver
     // The first configuration is not an entry: a member that joins later knows no members until it
     // receives a configuration.
     let has_not_heard = *since == Index(0) && snapshot.configuration.voters.is_empty();
-    require(SNAPSHOT, has_not_heard || *then == snapshot.configuration, || {
-        format!("{member} has a snapshot at {at} with {}, not {then}", snapshot.configuration)
-    })
+    judge.require(
+        Rule::SnapshotConfiguration,
+        has_not_heard || *then == snapshot.configuration,
+        || format!("{member} has a snapshot at {at} with {}, not {then}", snapshot.configuration),
+    )
 }
 
 /// Checks that `configuration`, which the node uses, is the newest configuration in its log.
 ///
 /// Returns whether the check was possible: an entry that a leader has just created is missing from
 /// `history` until it is sent or written.
-fn check_in_force(history: &History, node: &Node, configuration: &Configuration) -> Verdict<bool> {
+fn check_in_force(
+    judge: &Judge,
+    history: &History,
+    node: &Node,
+    configuration: &Configuration,
+) -> CheckResult<bool> {
     let log = node.log();
     let mut expected = &log.snapshot().configuration;
     for index in (log.snapshot().last_included.index.0 + 1..=log.last_index().0).rev().map(Index) {
@@ -179,7 +205,7 @@ fn check_in_force(history: &History, node: &Node, configuration: &Configuration)
             }
         }
     }
-    require(IN_FORCE, configuration == expected, || {
+    judge.require(Rule::NewestConfigurationInForce, configuration == expected, || {
         format!("{} uses {configuration}, and in its log is {expected}", node.id())
     })?;
     Ok(true)
@@ -187,25 +213,25 @@ fn check_in_force(history: &History, node: &Node, configuration: &Configuration)
 
 /// Checks that a leader steps down as soon as it has committed a configuration in which it is not a
 /// voter (paper §6).
-fn check_stepped_down(node: &Node) -> Verdict {
+fn check_stepped_down(judge: &Judge, node: &Node) -> CheckResult {
     let log = node.log();
     let configuration = node.configuration();
     let is_done = node.role() == RoleKind::Leader
         && !configuration.is_joint()
         && log.configuration_index() <= log.commit_index();
-    require(VOTER, !is_done || configuration.is_voter(node.id()), || {
+    judge.require(Rule::LeaderIsVoter, !is_done || configuration.is_voter(node.id()), || {
         format!("{} has committed {configuration}, and still leads", node.id())
     })
 }
 
 /// Checks that the leader at the end of a run is a voter in the committed configuration (paper §6,
 /// behaviour C4).
-fn check_leader(history: &History, members: &[MemberView<'_>]) -> Verdict {
+fn check_leader(judge: &Judge, history: &History, members: &[MemberView<'_>]) -> CheckResult {
     let leaders =
         members.iter().map(MemberView::node).filter(|node| node.role() == RoleKind::Leader);
     let Some(leader) = leaders.max_by_key(|node| node.current_term()) else { return Ok(()) };
     let configuration = history.configuration();
-    require(VOTER, configuration.is_voter(leader.id()), || {
+    judge.require(Rule::LeaderIsVoter, configuration.is_voter(leader.id()), || {
         format!("at rest {} leads {configuration}, and has no vote", leader.id())
     })
 }
@@ -228,10 +254,16 @@ mod tests {
         Configuration { voters: voters(ids), ..Configuration::default() }
     }
 
-    fn committed(configurations: &[Configuration]) -> Verdict {
+    fn committed(configurations: &[Configuration]) -> CheckResult {
         let mut history = vec![(Index(0), plain(&[1, 2, 3]))];
         configurations.iter().zip(1..).try_for_each(|(configuration, index)| {
-            check_committed(&history, EntryId::new(Index(index), Term(1)), configuration, true)?;
+            check_committed(
+                &Judge::default(),
+                &history,
+                EntryId::new(Index(index), Term(1)),
+                configuration,
+                true,
+            )?;
             history.push((Index(index), configuration.clone()));
             Ok(())
         })
@@ -247,10 +279,10 @@ mod tests {
             vec![joint(&[1, 4], &[1, 2, 3]), plain(&[1, 2, 3])],
             vec![joint(&[1, 4], &[1, 2, 3]), joint(&[4], &[1, 4])],
         ] {
-            assert_eq!(committed(&wrong).unwrap_err().checker, CHECKER);
+            assert_eq!(committed(&wrong).unwrap_err().checker, Rule::OneChangeAtATime.name());
         }
         let back = [joint(&[1], &[1, 2, 3]), plain(&[1]), joint(&[1, 2], &[1])];
-        assert_eq!(committed(&back).unwrap_err().checker, ONCE);
+        assert_eq!(committed(&back).unwrap_err().checker, Rule::MemberIdUnique.name());
     }
 
     #[test]
@@ -266,10 +298,13 @@ mod tests {
             let slice = LogSlice::parse(EntryId::new(Index(6), Term(3)), vec![entry]).unwrap();
             let message = Message::AppendEntries { slice, leader_commit: Index(committed) };
             let envelope = Envelope { from: leader, to: follower, term: Term(3), message };
-            check_in_time(&envelope, Some(Index(5)), Index(committed))
+            check_in_time(&Judge::default(), &envelope, Some(Index(5)), Index(committed))
         };
         sent(joint(&[1], &[1, 2]), 5).unwrap();
-        assert_eq!(sent(joint(&[1], &[1, 2]), 4).unwrap_err().checker, CHECKER);
+        assert_eq!(
+            sent(joint(&[1], &[1, 2]), 4).unwrap_err().checker,
+            Rule::OneChangeAtATime.name()
+        );
         sent(plain(&[1]), 4).unwrap();
     }
 }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use tenure_raft::{Event, NodeId, Time};
 use tenure_replica::TransferReason;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
+use crate::rule::Rule;
 
-const CHECKER: &str = "transfers-bounded";
 /// The number of election timeouts after which a member may forget a transfer.
 const MEMORY_TIMEOUTS: u64 = 750;
 
@@ -36,10 +37,8 @@ struct Past {
 }
 
 impl Checker for TransferRate {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             // A new configuration may have other priorities, which end the backoff.
             Observation::Started { member, .. }
@@ -74,7 +73,7 @@ impl Checker for TransferRate {
                 let waited_us = now.since_us(since);
                 past.waits_since = now;
                 let min_us = 2 * timeout_us * 4_u64.pow(backoffs);
-                return require(CHECKER, waited_us >= min_us, || {
+                return moment.judge.require(Rule::TransfersBounded, waited_us >= min_us, || {
                     format!(
                         "{member:?} waits {waited_us} us after {earlier} attempts: {transfer:?}"
                     )

@@ -9,12 +9,12 @@ use tenure_kv::Replica;
 use tenure_raft::{Index, Learner, Node, NodeId, RoleKind, Term};
 use tenure_replica::{LogJob, Options};
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
+use crate::rule::Rule;
 
-const HOLDS_NO_LOG: &str = "replica-holds-no-log";
-const RAISES_NO_ALARM: &str = "replica-raises-no-alarm";
-const TAKES_TURNS: &str = "replicas-read-in-turn";
 /// A lower bound on the size of an entry.
 const MIN_ENTRY_BYTES: u64 = 8;
 
@@ -27,30 +27,29 @@ pub(crate) struct ReadReplicas {
 }
 
 impl Checker for ReadReplicas {
-    const RULES: &'static [&'static str] = &[HOLDS_NO_LOG, RAISES_NO_ALARM, TAKES_TURNS];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let Observation::Settled { member, log_jobs, .. } = observation else { return Ok(()) };
         let node = member.node();
         if !node.configuration().learners.values().any(|&it| it == Learner::Stays) {
             return Ok(());
         }
-        check_alarms(member.replica)?;
+        check_alarms(judge, member.replica)?;
         if node.role() != RoleKind::Leader {
             return Ok(());
         }
         // The other operators can make a replica of a member whose read is already queued.
         if moment.plan.cluster.faults.ask_any_member {
-            check_reads(node, log_jobs)?;
+            check_reads(judge, node, log_jobs)?;
         }
-        self.check_log(node, &moment.plan.cluster.replica)
+        self.check_log(judge, node, &moment.plan.cluster.replica)
     }
 }
 
 impl ReadReplicas {
     /// Checks that a leader's log is compacted to `catch_up_bytes`, if only read replicas lag.
-    fn check_log(&mut self, node: &Node, options: &Options) -> Verdict {
+    fn check_log(&mut self, judge: &Judge, node: &Node, options: &Options) -> CheckResult {
         let covered = node.log().snapshot().last_included.index;
         let first = *self.first_checkpoints.entry(node.current_term()).or_insert(covered);
         let may_vote = |id| !node.configuration().is_read_replica(id);
@@ -60,28 +59,30 @@ impl ReadReplicas {
             return Ok(());
         }
         let kept = covered.0 - node.log().start().index.0;
-        require(HOLDS_NO_LOG, kept * MIN_ENTRY_BYTES <= options.catch_up_bytes, || {
-            format!("{} keeps {kept} entries before {covered}, which no voter needs", node.id())
-        })
+        judge.require(
+            Rule::ReplicaHoldsNoLog,
+            kept * MIN_ENTRY_BYTES <= options.catch_up_bytes,
+            || format!("{} keeps {kept} entries before {covered}, which no voter needs", node.id()),
+        )
     }
 }
 
-fn check_alarms(replica: &Replica) -> Verdict {
+fn check_alarms(judge: &Judge, replica: &Replica) -> CheckResult {
     let node = replica.node();
     let is_other_replica =
         |&id: &NodeId| id != node.id() && node.configuration().is_read_replica(id);
     let short = replica.status().short;
-    require(RAISES_NO_ALARM, !short.iter().any(is_other_replica), || {
+    judge.require(Rule::ReplicaRaisesNoAlarm, !short.iter().any(is_other_replica), || {
         format!("{} reports that {short:?} of {} lack space", node.id(), node.configuration())
     })
 }
 
-fn check_reads(node: &Node, log_jobs: &VecDeque<LogJob>) -> Verdict {
+fn check_reads(judge: &Judge, node: &Node, log_jobs: &VecDeque<LogJob>) -> CheckResult {
     let is_replica = |id| node.configuration().is_read_replica(id);
     let reads =
         log_jobs.iter().filter(|job| matches!(job, LogJob::Read { to, .. } if is_replica(*to)));
     let count = reads.count();
-    require(TAKES_TURNS, count <= 1, || {
+    judge.require(Rule::ReplicasReadInTurn, count <= 1, || {
         format!("the next write of {} waits for {count} reads for read replicas", node.id())
     })
 }

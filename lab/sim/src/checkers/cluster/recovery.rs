@@ -5,11 +5,11 @@
 use tenure_replica::{CheckpointDone, RecoveryError};
 use tenure_wal::WalError;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::violation::CheckResult;
 use crate::observation::{MemberError, Observation};
+use crate::rule::Rule;
 
-const CHECKER: &str = "recovery";
-const FULL: &str = "full-disk-is-borne";
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
 
@@ -22,28 +22,29 @@ pub(crate) struct RecoveryChecker {
 }
 
 impl Checker for RecoveryChecker {
-    const RULES: &'static [&'static str] = &[CHECKER, FULL];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             Observation::Stopped { member, error, has_reserve, .. } => {
-                require(CHECKER, is_planned(error), || {
+                judge.require(Rule::Recovery, is_planned(error), || {
                     format!("{member} stops without cause: {error}")
                 })?;
                 // An injected disk error may be ENOSPC even for a write into allocated space. That
                 // counts as a failed disk, not as a full one.
                 let may_be_a_fault = moment.plan.cluster.faults.disk_error_us.is_some();
-                require(FULL, may_be_a_fault || is_for_a_segment(error) || !has_reserve, || {
-                    format!("{member} stops because its disk is full: {error}")
-                })
+                judge.require(
+                    Rule::FullDiskIsBorne,
+                    may_be_a_fault || is_for_a_segment(error) || !has_reserve,
+                    || format!("{member} stops because its disk is full: {error}"),
+                )
             }
             Observation::CheckpointJobDone { member, done, is_misread, .. } => {
                 self.has_misread |= *is_misread;
                 let CheckpointDone::Damaged { last_included } = done else { return Ok(()) };
                 // The network flips no bits, so only a misread by the sender can corrupt a
                 // snapshot.
-                require(CHECKER, self.has_misread, || {
+                judge.require(Rule::Recovery, self.has_misread, || {
                     format!("what {member} is sent as {last_included} is no checkpoint")
                 })
             }

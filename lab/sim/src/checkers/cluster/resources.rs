@@ -9,11 +9,12 @@ use tenure_kv::{Kv, Replica};
 use tenure_raft::{Node, invariants};
 use tenure_replica::{CheckpointJob, LogJob, Options};
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
+use crate::rule::Rule;
 
-const CHECKER: &str = "bounded-queues";
-const KEPT: &str = "acknowledged-is-kept";
 /// The maximum number of log compactions that may be queued for a member's log worker. While the
 /// log's disk stalls, the member can still take checkpoints of entries that are already durable,
 /// and each checkpoint queues a compaction.
@@ -25,18 +26,19 @@ const MAX_COMPACTIONS: usize = 32;
 pub(crate) struct Resources;
 
 impl Checker for Resources {
-    const RULES: &'static [&'static str] = &[CHECKER, KEPT];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let options = &moment.plan.cluster.replica;
         match observation {
             Observation::Settled { member, log_jobs, is_busy } => {
                 let queued = Queued::new(log_jobs, member.replica.checkpoint_jobs());
-                check(member.replica, queued, options, moment.plan.cluster.machines())?;
+                check(judge, member.replica, queued, options, moment.plan.cluster.machines())?;
                 let halt = member.replica.halt();
-                require(KEPT, halt.is_none(), || format!("{}: {halt:?}", member.id()))?;
-                if *is_busy { Ok(()) } else { check_idle(member.node()) }
+                judge.require(Rule::AcknowledgedIsKept, halt.is_none(), || {
+                    format!("{}: {halt:?}", member.id())
+                })?;
+                if *is_busy { Ok(()) } else { check_idle(judge, member.node()) }
             }
             _ => Ok(()),
         }
@@ -94,11 +96,17 @@ impl Queued {
 
 /// Checks that a member's pending requests and queued jobs are within their bounds. `machines` is
 /// the number of machines in the run.
-fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) -> Verdict {
+fn check(
+    judge: &Judge,
+    replica: &Replica,
+    queued: Queued,
+    options: &Options,
+    machines: usize,
+) -> CheckResult {
     let id = replica.node().id();
     let (pending_writes, pending_reads) = replica.pending();
     let within = pending_writes <= options.max_requests && pending_reads <= options.max_requests;
-    require(CHECKER, within, || {
+    judge.require(Rule::BoundedQueues, within, || {
         let bound = options.max_requests;
         format!(
             "at {id} wait {pending_writes} writes and {pending_reads} reads, of {bound} that may"
@@ -114,14 +122,16 @@ fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) 
         && queued.checkpoint_jobs <= checkpoint_jobs
         && queued.chunks <= options.raft.max_inflight_messages
         && queued.chunk_bytes <= chunk_bytes;
-    require(CHECKER, within, || format!("the workers of {id} have a queue: {queued:?}"))
+    judge.require(Rule::BoundedQueues, within, || {
+        format!("the workers of {id} have a queue: {queued:?}")
+    })
 }
 
 /// Checks that a Raft node is not waiting for entries or a snapshot chunk to be read from disk. It
 /// is called when the member's workers are idle, so such a read would never complete.
-fn check_idle(node: &Node) -> Verdict {
+fn check_idle(judge: &Judge, node: &Node) -> CheckResult {
     let waits_for = invariants::loading_for(node).next();
-    require(CHECKER, waits_for.is_none(), || {
+    judge.require(Rule::BoundedQueues, waits_for.is_none(), || {
         let follower = waits_for.expect("somebody is waited for");
         format!("{} waits for what nobody reads for {follower}", node.id())
     })

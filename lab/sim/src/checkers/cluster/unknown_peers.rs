@@ -7,10 +7,11 @@ use tenure_kv::{KvReplica, Status};
 use tenure_raft::Term;
 use tenure_replica::PeerMessage;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{MemberView, Observation};
-
-const CHECKER: &str = "unknown-peers-change-nothing";
+use crate::rule::Rule;
 
 /// Checks that a message from a non-member leaves its receiver's status unchanged or, if a
 /// leaderless receiver accepts it, raises the term by only a bounded step.
@@ -20,13 +21,12 @@ pub(crate) struct UnknownPeers {
 }
 
 impl Checker for UnknownPeers {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             Observation::UnknownPeerSpoke { member, message, is_heard: true, .. } => {
-                check_heard(member, message)
+                check_heard(judge, member, message)
             }
             Observation::UnknownPeerSpoke { member, .. } => {
                 self.before = Some(member.replica.kv_status());
@@ -35,9 +35,11 @@ impl Checker for UnknownPeers {
             Observation::UnknownPeerIgnored { member } => {
                 let before = self.before.take();
                 let after = member.replica.kv_status();
-                require(CHECKER, before.is_none_or(|before| before == after), || {
-                    format!("{} is moved by an unknown peer, and is {after:?}", member.id())
-                })
+                judge.require(
+                    Rule::UnknownPeersChangeNothing,
+                    before.is_none_or(|before| before == after),
+                    || format!("{} is moved by an unknown peer, and is {after:?}", member.id()),
+                )
             }
             _ => Ok(()),
         }
@@ -46,12 +48,15 @@ impl Checker for UnknownPeers {
 
 /// Checks a message that a member accepts from a non-member: it must be a Raft message, and may
 /// raise the member's term by only a bounded step.
-fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
+fn check_heard(judge: &Judge, member: &MemberView<'_>, message: &PeerMessage) -> CheckResult {
     let PeerMessage::Raft(envelope) = message else {
-        return require(CHECKER, false, || format!("{} listens to {message:?}", member.id()));
+        return judge.require(Rule::UnknownPeersChangeNothing, false, || {
+            format!("{} listens to {message:?}", member.id())
+        });
     };
     let node = member.node();
     check_believed(
+        judge,
         node.current_term(),
         envelope.term,
         node.believed_term(envelope.from, envelope.term),
@@ -64,13 +69,18 @@ fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
 ///
 /// The bounds are repeated here, since the constants of the code under test must not decide the
 /// check.
-fn check_believed(current: Term, named: Term, believed: Option<Term>) -> Verdict {
+fn check_believed(
+    judge: &Judge,
+    current: Term,
+    named: Term,
+    believed: Option<Term>,
+) -> CheckResult {
     let jump = named.0.saturating_sub(current.0);
     let within = match believed {
         Some(term) => jump <= 1 << 48 && term.0 <= current.0 + (1 << 20),
         None => true,
     };
-    require(CHECKER, within, || {
+    judge.require(Rule::UnknownPeersChangeNothing, within, || {
         format!("in term {current} an unknown peer names {named}, and {believed:?} is believed")
     })
 }
@@ -81,12 +91,14 @@ mod tests {
 
     #[test]
     fn excessive_term_jump_is_detected() {
-        check_believed(Term(5), Term(9), Some(Term(9))).unwrap();
-        check_believed(Term(5), Term(1 << 62), None).unwrap();
+        check_believed(&Judge::default(), Term(5), Term(9), Some(Term(9))).unwrap();
+        check_believed(&Judge::default(), Term(5), Term(1 << 62), None).unwrap();
         assert_eq!(
-            check_believed(Term(5), Term(1 << 30), Some(Term(1 << 30))).unwrap_err().checker,
-            CHECKER
+            check_believed(&Judge::default(), Term(5), Term(1 << 30), Some(Term(1 << 30)))
+                .unwrap_err()
+                .checker,
+            Rule::UnknownPeersChangeNothing.name()
         );
-        assert!(check_believed(Term(5), Term(1 << 62), Some(Term(6))).is_err());
+        assert!(check_believed(&Judge::default(), Term(5), Term(1 << 62), Some(Term(6))).is_err());
     }
 }

@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 use tenure_raft::NodeId;
 use tenure_replica::RequestId;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Reply;
 use crate::observation::{Activity, Fault, Observation};
+use crate::rule::Rule;
 use crate::workload::{LeaseAction, LockStep, place_of};
 
-const EARLY: &str = "lease-not-early";
-const EXCLUSIVE: &str = "lock-exclusive";
 const SECOND_US: u64 = 1_000_000;
 const PPM: u64 = 1_000_000;
 
@@ -57,10 +58,9 @@ pub(crate) struct Leases {
 }
 
 impl Checker for Leases {
-    const RULES: &'static [&'static str] = &[EARLY, EXCLUSIVE];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             Observation::Fault { fault: Fault::ClockChanged { jump_us, .. }, .. } => {
                 self.jumped_us += jump_us;
@@ -83,11 +83,11 @@ impl Checker for Leases {
                     Reply::KeepAlive(Ok(renewed)) if renewed.ttl_s > 0 => {
                         self.was_there(asked, moment.at_us, drift_ppm);
                     }
-                    Reply::KeepAlive(Ok(_)) => return self.check_ended(asked, moment.at_us),
+                    Reply::KeepAlive(Ok(_)) => return self.check_ended(judge, asked, moment.at_us),
                     Reply::Read(Ok(read)) => {
                         let place = place_of(asked.action.id(), &read.state);
                         if place.is_some_and(|place| place.is_first) {
-                            return self.on_locked(asked, moment.at_us);
+                            return self.on_locked(judge, asked, moment.at_us);
                         }
                     }
                     _ => {}
@@ -128,7 +128,7 @@ impl Leases {
 
     /// Records that a client has acquired the lock, because it has read that its key is the oldest
     /// in the lock's queue. Checks that no other client holds the lock.
-    fn on_locked(&mut self, asked: Asked, now_us: u64) -> Verdict {
+    fn on_locked(&mut self, judge: &Judge, asked: Asked, now_us: u64) -> CheckResult {
         let id = asked.action.id();
         let jumped_us = self.jumped_us;
         let exists = |held: &Held| held.sure_until_us.saturating_sub(jumped_us) > now_us;
@@ -142,20 +142,20 @@ impl Leases {
         }
         let other =
             self.held.iter().find(|(other, held)| **other != id && held.has_lock && exists(held));
-        require(EXCLUSIVE, other.is_none(), || {
+        judge.require(Rule::LockExclusive, other.is_none(), || {
             format!("the clients of leases {id} and {other:?} have the lock")
         })
     }
 
     /// Handles a renewal that did not find its lease: checks that the lease has not expired early.
-    fn check_ended(&mut self, asked: Asked, now_us: u64) -> Verdict {
+    fn check_ended(&mut self, judge: &Judge, asked: Asked, now_us: u64) -> CheckResult {
         let id = asked.action.id();
         let Some(held) = self.held.remove(&id) else { return Ok(()) };
         // The renewal may have been sent before the grant.
         let was_there =
             held.granted_at_us.is_some_and(|granted_at_us| granted_at_us <= asked.at_us);
         let sure_until_us = held.sure_until_us.saturating_sub(self.jumped_us);
-        require(EARLY, !was_there || sure_until_us <= now_us, || {
+        judge.require(Rule::LeaseNotEarly, !was_there || sure_until_us <= now_us, || {
             format!("lease {id} of {} s is gone, {} us early", held.ttl_s, sure_until_us - now_us)
         })
     }
@@ -173,10 +173,12 @@ mod tests {
             leases.held.insert(7, Held { ttl_s: 2, ..Held::default() });
             leases.was_there(asked(1_000), 2_000, 0);
             leases.jumped_us = jumped_us;
-            leases.check_ended(asked(3_000), ended_at_us).map_err(|broken| broken.checker)
+            leases
+                .check_ended(&Judge::default(), asked(3_000), ended_at_us)
+                .map_err(|broken| broken.checker)
         };
         assert_eq!(checker(2_001_000, 0), Ok(()));
-        assert_eq!(checker(2_000_999, 0), Err(EARLY));
+        assert_eq!(checker(2_000_999, 0), Err(Rule::LeaseNotEarly.name()));
         assert_eq!(checker(2_000_999, 1), Ok(()));
     }
 
@@ -189,15 +191,19 @@ mod tests {
             leases.held.insert(id, Held { ttl_s: 2, ..Held::default() });
             leases.was_there(asked(id, id as u64 * 1_000_000), 2_000_000, 0);
         }
-        leases.on_locked(asked(1, 2_000_000), 2_000_000).unwrap();
+        leases.on_locked(&Judge::default(), asked(1, 2_000_000), 2_000_000).unwrap();
         assert_eq!(
-            leases.clone().on_locked(asked(2, 2_000_000), 2_999_999).unwrap_err().checker,
-            EXCLUSIVE
+            leases
+                .clone()
+                .on_locked(&Judge::default(), asked(2, 2_000_000), 2_999_999)
+                .unwrap_err()
+                .checker,
+            Rule::LockExclusive.name()
         );
-        leases.clone().on_locked(asked(2, 2_000_000), 3_000_000).unwrap();
+        leases.clone().on_locked(&Judge::default(), asked(2, 2_000_000), 3_000_000).unwrap();
         let release = LeaseAction::Lock { id: 1, step: LockStep::Release { token: 5 } };
         leases.on_asked((NodeId::new(1).unwrap(), RequestId(1)), release, 2_000_001);
-        leases.on_locked(asked(1, 2_000_000), 2_000_002).unwrap();
-        leases.on_locked(asked(2, 2_000_000), 2_999_999).unwrap();
+        leases.on_locked(&Judge::default(), asked(1, 2_000_000), 2_000_002).unwrap();
+        leases.on_locked(&Judge::default(), asked(2, 2_000_000), 2_999_999).unwrap();
     }
 }

@@ -21,17 +21,15 @@ use tenure_store::{
 
 use super::lease_model::Misplaced;
 use super::model::Model;
-use crate::checkers::checker::{Checker, Moment, Verdict, Violation, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Observation};
+use crate::rule::Rule;
 use crate::workload::{
-    Action, Change, ClientResponse, Content, OperationId, Outcome, Response, change_of, is_of_lock,
-    outcome_of, view_of,
+    Action, Change, ClientResponse, Content, LockStep, OperationId, Outcome, Response, change_of,
+    is_of_lock, outcome_of, view_of,
 };
-
-const ACKNOWLEDGED: &str = "acknowledged-writes-present";
-const ONCE: &str = "executed-at-most-once";
-const LINEARIZABLE: &str = "linearizability";
-const FENCED: &str = "lock-fenced";
 
 /// The state of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,10 +78,9 @@ pub(crate) struct Operations {
 }
 
 impl Checker for Operations {
-    const RULES: &'static [&'static str] = &[ACKNOWLEDGED, ONCE, LINEARIZABLE, FENCED];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             Observation::Workload(Activity::Invoked {
                 operation, action, is_repeatable, ..
@@ -103,21 +100,23 @@ impl Checker for Operations {
             }
             Observation::Workload(Activity::Committed { entry, time, caller, content, .. }) => {
                 self.model.value_bytes = moment.plan.clients.value_bytes;
-                self.on_committed(entry.index.0, time.0, *caller, content)
+                self.on_committed(judge, entry.index.0, time.0, *caller, content)
             }
             Observation::Workload(Activity::Responded { operation, response, .. }) => {
                 match *response {
                     Response::Written { result: Err(Rejection::User(_)), .. } => {
-                        self.on_not_done(*operation, &"a lack of permissions")
+                        self.on_not_done(judge, *operation, &"a lack of permissions")
                     }
                     Response::Written { result: Err(Rejection::NoSpace), .. } => {
-                        self.on_not_done(*operation, &"a lack of space")
+                        self.on_not_done(judge, *operation, &"a lack of space")
                     }
                     Response::Written { result, revision } => {
-                        self.on_written(*operation, result, revision)
+                        self.on_written(judge, *operation, result, revision)
                     }
-                    Response::Read { state, result } => self.on_read(*operation, state, result),
-                    Response::Failed(failure) => self.on_failed(*operation, failure),
+                    Response::Read { state, result } => {
+                        self.on_read(judge, *operation, state, result)
+                    }
+                    Response::Failed(failure) => self.on_failed(judge, *operation, failure),
                 }
             }
             Observation::Workload(Activity::Completed {
@@ -130,7 +129,7 @@ impl Checker for Operations {
             }
             Observation::Workload(Activity::AtRest { members }) => {
                 members.iter().try_for_each(|member| {
-                    self.check_state(member.id(), &member.replica.store().snapshot())
+                    self.check_state(judge, member.id(), &member.replica.store().snapshot())
                 })
             }
             _ => Ok(()),
@@ -180,45 +179,57 @@ impl Operations {
     /// its command, or it executes an operation a second time.
     fn on_committed(
         &mut self,
+        judge: &Judge,
         index: u64,
         time_us: u64,
         caller: Option<&Caller>,
         content: &Content,
-    ) -> Verdict {
+    ) -> CheckResult {
         assert_eq!(index, self.model.last_index() + 1, "the log is executed in order");
         let nobody_sent = |what: String| {
-            let cause = format!("{index} holds a command that nobody sent: {what}");
-            Err(Violation { checker: ACKNOWLEDGED, cause })
+            judge.require(Rule::AcknowledgedWritesPresent, false, || {
+                format!("{index} holds a command that nobody sent: {what}")
+            })
         };
         match content {
             Content::Operation(_, _, Some(serial)) if !self.model.is_due(*serial) => {
                 self.model.skip();
             }
-            Content::Operation(id, ..) => return self.execute(index, *id),
+            Content::Operation(id, ..) => return self.execute(judge, index, *id),
             Content::Nothing | Content::Configuration(_) => self.model.skip(),
-            Content::Command(command) => match self.model.execute_command(command, caller, time_us)
-            {
-                Ok(()) => {}
-                Err(Misplaced::NobodySent) => return nobody_sent(format!("{command:?}")),
-                Err(Misplaced::NotHolder { token, holder }) => {
-                    let cause = format!(
-                        "at {index} a client writes with token {token}, and {holder} has the lock"
-                    );
-                    return Err(Violation { checker: FENCED, cause });
-                }
-            },
-            Content::Unreadable(bytes) => return nobody_sent(bytes.escape_ascii().to_string()),
+            Content::Command(command) => {
+                let Err(misplaced) = self.model.execute_command(command, caller, time_us) else {
+                    if let Some((_, LockStep::Write { .. })) = LockStep::from_command(command) {
+                        judge.pass(Rule::LockFenced);
+                    }
+                    return Ok(());
+                };
+                // The run goes on if the violated rule is off.
+                self.model.skip();
+                return match misplaced {
+                    Misplaced::NobodySent => nobody_sent(format!("{command:?}")),
+                    Misplaced::NotHolder { token, holder } => {
+                        judge.require(Rule::LockFenced, false, || {
+                            format!("at {index} token {token} writes, and {holder} has the lock")
+                        })
+                    }
+                };
+            }
+            Content::Unreadable(bytes) => {
+                self.model.skip();
+                return nobody_sent(bytes.escape_ascii().to_string());
+            }
         }
         Ok(())
     }
 
-    fn execute(&mut self, index: u64, id: OperationId) -> Verdict {
+    fn execute(&mut self, judge: &Judge, index: u64, id: OperationId) -> CheckResult {
         let operation = &mut self.each[id.0 as usize];
-        require(ONCE, operation.executed.is_none(), || {
+        judge.require(Rule::ExecutedAtMostOnce, operation.executed.is_none(), || {
             let (before, _) = operation.executed.expect("the rule was broken");
             format!("{id} ({:?}) is executed at {before} and again at {index}", operation.action)
         })?;
-        require(ONCE, operation.stage == Stage::Open, || {
+        judge.require(Rule::ExecutedAtMostOnce, operation.stage == Stage::Open, || {
             format!(
                 "{id} ({:?}) is executed at {index}, after it was certainly not executed",
                 operation.action
@@ -233,22 +244,23 @@ impl Operations {
     /// Checks a member's response to a write against the model.
     fn on_written(
         &mut self,
+        judge: &Judge,
         id: OperationId,
         result: &Result<StoreResponse, Rejection>,
         revision: i64,
-    ) -> Verdict {
+    ) -> CheckResult {
         let operation = &mut self.each[id.0 as usize];
         if let Action::Compact { revision: wanted } = operation.action {
-            return self.on_compacted(id, wanted, result, revision);
+            return self.on_compacted(judge, id, wanted, result, revision);
         }
         // This attempt was in flight for so long that its session's window has moved past it.
         if operation.is_repeatable && *result == Err(Rejection::SerialTooOld) {
             return Ok(());
         }
-        require(ACKNOWLEDGED, operation.executed.is_some(), || {
+        judge.require(Rule::AcknowledgedWritesPresent, operation.executed.is_some(), || {
             format!("{id} ({:?}) is acknowledged and not committed", operation.action)
         })?;
-        let (index, expected) = operation.executed.expect("just checked");
+        let Some((index, expected)) = operation.executed else { return Ok(()) };
         let told = match result {
             // The response was too large to be kept for a retry, but its revision must be right.
             Err(Rejection::ResponseNotKept { revision }) if operation.is_repeatable => {
@@ -257,24 +269,25 @@ impl Operations {
             _ if revision == expected.revision() => outcome_of(operation.action, result, revision),
             _ => None,
         };
-        require(LINEARIZABLE, told == Some(expected), || {
+        judge.require(Rule::Linearizability, told == Some(expected), || {
             format!(
                 "{id} ({:?}) at {index} is answered {result:?}, not {expected:?}",
                 operation.action
             )
         })?;
         operation.responded_at = Some(index);
-        check_real_time(id, operation, index)
+        check_real_time(judge, id, operation, index)
     }
 
     /// Checks a member's response to a compaction at the revision `wanted`.
     fn on_compacted(
         &mut self,
+        judge: &Judge,
         id: OperationId,
         wanted: i64,
         result: &Result<StoreResponse, Rejection>,
         revision: i64,
-    ) -> Verdict {
+    ) -> CheckResult {
         let fits = matches!(
             result,
             Ok(StoreResponse::Keys(KeyResponse::Compact)) | Err(Rejection::Compacted)
@@ -286,52 +299,61 @@ impl Operations {
         let is_first = result.is_err()
             || (self.model.was_compacted_at(wanted)
                 && *self.compacted.entry(wanted).or_insert(id) == id);
-        require(ACKNOWLEDGED, fits && compacted >= wanted && is_first && revision >= wanted, || {
-            format!(
-                "{id}, a compaction up to {wanted}, is answered {result:?} at revision \
+        judge.require(
+            Rule::AcknowledgedWritesPresent,
+            fits && compacted >= wanted && is_first && revision >= wanted,
+            || {
+                format!(
+                    "{id}, a compaction up to {wanted}, is answered {result:?} at revision \
                  {revision}; compacted is {compacted}"
-            )
-        })
+                )
+            },
+        )
     }
 
     /// Checks the result of a read that a member has served from `state`.
     fn on_read(
         &mut self,
+        judge: &Judge,
         id: OperationId,
         state: &Snapshot,
         result: &Result<RangeResponse, Rejection>,
-    ) -> Verdict {
+    ) -> CheckResult {
         let operation = &mut self.each[id.0 as usize];
         let action = operation.action;
         let index = state.applied_index();
-        require(LINEARIZABLE, index <= self.model.last_index(), || {
+        judge.require(Rule::Linearizability, index <= self.model.last_index(), || {
             format!("{id} ({action:?}) is answered at {index}, which is not committed")
         })?;
         let told = result.as_ref().map(view_of).map_err(|rejection| *rejection);
         let expected = self.model.view(action, index).map(Some);
         // Whether a refusal is justified is verified by the checker `permissions`.
         let is_refused = matches!(told, Err(Rejection::User(_)));
-        require(LINEARIZABLE, is_refused || told == expected, || {
+        judge.require(Rule::Linearizability, is_refused || told == expected, || {
             format!("{id} ({action:?}) at {index} is answered {told:?}, not {expected:?}")
         })?;
         operation.responded_at = Some(index);
-        if action.is_linearizable() { check_real_time(id, operation, index) } else { Ok(()) }
+        if action.is_linearizable() { check_real_time(judge, id, operation, index) } else { Ok(()) }
     }
 
     /// Checks a failure that a member reports instead of a result.
-    fn on_failed(&mut self, id: OperationId, failure: Failure) -> Verdict {
-        if failure.is_certainly_not_executed() { self.on_not_done(id, &failure) } else { Ok(()) }
+    fn on_failed(&mut self, judge: &Judge, id: OperationId, failure: Failure) -> CheckResult {
+        if failure.is_certainly_not_executed() {
+            self.on_not_done(judge, id, &failure)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that an operation which a member reports as certainly not executed was not executed,
     /// and marks it as refused.
-    fn on_not_done(&mut self, id: OperationId, why: &dyn Debug) -> Verdict {
+    fn on_not_done(&mut self, judge: &Judge, id: OperationId, why: &dyn Debug) -> CheckResult {
         let operation = self.at(id);
         // In a session, the refusal of this attempt says nothing about earlier attempts.
         if operation.is_repeatable {
             return Ok(());
         }
-        require(ONCE, operation.executed.is_none(), || {
+        judge.require(Rule::ExecutedAtMostOnce, operation.executed.is_none(), || {
             let (index, _) = operation.executed.expect("the rule was broken");
             format!("{id} ({:?}) was executed at {index}, and fails with {why:?}", operation.action)
         })?;
@@ -341,7 +363,7 @@ impl Operations {
 
     /// Compares a member's store with the reference model: all current keys, and all changes in its
     /// MVCC history.
-    fn check_state(&self, member: NodeId, state: &Snapshot) -> Verdict {
+    fn check_state(&self, judge: &Judge, member: NodeId, state: &Snapshot) -> CheckResult {
         let range = Action::GetAll.to_range().expect("reads have a range");
         let since = state.compact_revision().max(1);
         let mut all = state.range(&range);
@@ -357,16 +379,16 @@ impl Operations {
         }
         let told = all.map(|response| view_of(&response));
         let expected = self.model.view(Action::GetAll, state.applied_index()).map(Some);
-        require(ACKNOWLEDGED, told == expected, || {
+        judge.require(Rule::AcknowledgedWritesPresent, told == expected, || {
             format!("{member} holds {told:?} at {}, not {expected:?}", state.applied_index())
         })?;
         let told = changes.and_then(|changes| changes_of(changes.into_iter()));
         let foreign =
             || format!("the history of {member} since {since} has a change that no client made");
-        require(ACKNOWLEDGED, told.is_some(), foreign)?;
+        judge.require(Rule::AcknowledgedWritesPresent, told.is_some(), foreign)?;
         let told = told.unwrap_or_default();
         let expected = self.model.changes_behind(since, state.applied_index());
-        require(ACKNOWLEDGED, told == expected, || {
+        judge.require(Rule::AcknowledgedWritesPresent, told == expected, || {
             let same =
                 told.iter().zip(&expected).take_while(|(told, expected)| told == expected).count();
             let told = told.get(same);
@@ -393,8 +415,13 @@ fn changes_of(events: impl Iterator<Item = Event>) -> Option<Vec<Change>> {
 
 /// Checks that an operation which takes effect at `index` is not ordered before any operation that
 /// completed before it began. This is what linearizability requires beyond a sequential order.
-fn check_real_time(id: OperationId, operation: &Operation, index: u64) -> Verdict {
-    require(LINEARIZABLE, index >= operation.floor, || {
+fn check_real_time(
+    judge: &Judge,
+    id: OperationId,
+    operation: &Operation,
+    index: u64,
+) -> CheckResult {
+    judge.require(Rule::Linearizability, index >= operation.floor, || {
         format!(
             "{id} ({:?}) happens at {index}, and began when {} had been shown",
             operation.action, operation.floor

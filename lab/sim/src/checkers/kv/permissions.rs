@@ -10,11 +10,12 @@ use std::collections::BTreeMap;
 use tenure_store::{Caller, Command, Rejection, Response as StoreResponse};
 
 use super::user_model::UserModel;
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Observation};
+use crate::rule::Rule;
 use crate::workload::{Action, Content, OperationId, Response};
-
-const CHECKER: &str = "permissions";
 
 /// Whether a write was allowed or refused, according to the permissions at its log entry. A retried
 /// write may have several entries, so both flags may be set.
@@ -34,9 +35,8 @@ pub(crate) struct Permissions {
 }
 
 impl Checker for Permissions {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             _ if moment.plan.users == 0 => {}
             Observation::Workload(Activity::Committed { entry, caller, content, .. }) => {
@@ -50,11 +50,12 @@ impl Checker for Permissions {
                 ..
             }) => match response {
                 Response::Written { result, .. } if action.is_unique() => {
-                    return self.on_written(*operation, *action, result);
+                    return self.on_written(judge, *operation, *action, result);
                 }
                 Response::Read { state, result } => {
                     let is_refused = matches!(result, Err(Rejection::User(_)));
                     return self.on_read(
+                        judge,
                         *operation,
                         *action,
                         *caller,
@@ -102,21 +103,24 @@ impl Permissions {
     /// entry.
     fn on_written(
         &self,
+        judge: &Judge,
         id: OperationId,
         action: Action,
         result: &Result<StoreResponse, Rejection>,
-    ) -> Verdict {
+    ) -> CheckResult {
         // A session's write that was refused for lack of space has no entry of its own: another
         // command took its place.
         let is_replaced = !self.writes.contains_key(&id);
         let decided = self.writes.get(&id).copied().unwrap_or_default();
         match result {
-            Err(Rejection::User(why)) => require(CHECKER, decided.refused || is_replaced, || {
-                format!("{id} ({action:?}) is refused ({why}), and its user may do that")
-            }),
+            Err(Rejection::User(why)) => {
+                judge.require(Rule::Permissions, decided.refused || is_replaced, || {
+                    format!("{id} ({action:?}) is refused ({why}), and its user may do that")
+                })
+            }
             // Nothing was executed, so the user's permissions do not matter.
             Err(Rejection::NoSpace) => Ok(()),
-            _ => require(CHECKER, decided.allowed || !decided.refused, || {
+            _ => judge.require(Rule::Permissions, decided.allowed || !decided.refused, || {
                 format!("{id} ({action:?}) is answered {result:?}, and its user may not do that")
             }),
         }
@@ -126,14 +130,15 @@ impl Permissions {
     /// lacks the permission.
     fn on_read(
         &self,
+        judge: &Judge,
         id: OperationId,
         action: Action,
         caller: Option<&Caller>,
         index: u64,
         is_refused: bool,
-    ) -> Verdict {
+    ) -> CheckResult {
         let is_allowed = self.at(index).allows_action(caller, action, id);
-        require(CHECKER, is_refused != is_allowed, || {
+        judge.require(Rule::Permissions, is_refused != is_allowed, || {
             let told = if is_refused { "refused" } else { "answered" };
             format!(
                 "{id} ({action:?}) of {caller:?} is {told} at {index}; it is allowed: {is_allowed}"
@@ -177,7 +182,9 @@ mod tests {
         users(&mut checker);
         let id = OperationId(1);
         let read = |key, caller: Option<&Caller>, index, is_refused| {
-            checker.on_read(id, Action::Get { key }, caller, index, is_refused).is_ok()
+            checker
+                .on_read(&Judge::default(), id, Action::Get { key }, caller, index, is_refused)
+                .is_ok()
         };
         let ann = caller("ann");
         let root = caller(ROOT);
@@ -216,8 +223,11 @@ mod tests {
                 Some(&caller("ann")),
                 &Content::Operation(id, action, None),
             );
-            assert!(checker.on_written(id, action, &result).is_ok());
-            assert_eq!(checker.on_written(id, action, other).unwrap_err().checker, CHECKER);
+            assert!(checker.on_written(&Judge::default(), id, action, &result).is_ok());
+            assert_eq!(
+                checker.on_written(&Judge::default(), id, action, other).unwrap_err().checker,
+                Rule::Permissions.name()
+            );
         }
     }
 }

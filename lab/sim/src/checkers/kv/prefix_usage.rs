@@ -9,10 +9,10 @@ use tenure_kv::KvReplica;
 
 use super::model::Model;
 use super::quota_model::Usage;
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Observation};
-
-const CHECKER: &str = "prefix-usage";
+use crate::rule::Rule;
 
 /// Compares the members' quotas of prefixes with those of the reference model.
 #[derive(Clone, Default, Debug)]
@@ -22,10 +22,8 @@ pub(crate) struct PrefixUsage {
 }
 
 impl Checker for PrefixUsage {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             _ if !moment.plan.has_tenant_admin => {}
             Observation::Workload(Activity::Committed { entry, time, caller, content }) => {
@@ -37,9 +35,17 @@ impl Checker for PrefixUsage {
                 let store = member.replica.store();
                 let index = store.applied_index();
                 let Some(expected) = self.by_index.get(&index) else { return Ok(()) };
-                return require(CHECKER, store.quotas().prefixes().eq(expected), || {
-                    format!("at {index} {} has {:?}, not {expected:?}", member.id(), store.quotas())
-                });
+                return moment.judge.require(
+                    Rule::PrefixUsage,
+                    store.quotas().prefixes().eq(expected),
+                    || {
+                        format!(
+                            "at {index} {} has {:?}, not {expected:?}",
+                            member.id(),
+                            store.quotas()
+                        )
+                    },
+                );
             }
             _ => {}
         }

@@ -15,13 +15,12 @@ use tenure_replica::{PeerMessage, ReplicaStatus};
 use tenure_sim_cluster::quorum::is_quorum;
 use tenure_store::{ClusterCommand, Command};
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Fault, MemberView, Observation};
+use crate::rule::Rule;
 use crate::workload::{Action, Content, OperationId};
-
-const ALIKE: &str = "quota-is-alike";
-const REFUSED: &str = "puts-need-space";
-const BOUNDED: &str = "quota-bounds-state";
 
 /// One member's view of which members are over the quota or low on disk space, recorded when it
 /// last finished handling its input.
@@ -51,15 +50,14 @@ pub(crate) struct Quota {
 }
 
 impl Checker for Quota {
-    const RULES: &'static [&'static str] = &[ALIKE, REFUSED, BOUNDED];
-
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let Some(quota_bytes) = moment.plan.cluster.replica.quota_bytes else { return Ok(()) };
         match observation {
             Observation::Settled { member, .. } => {
                 let status = member.replica.status();
-                self.check_size(member, &status, quota_bytes)?;
-                return self.on_settled(member, &status);
+                self.check_size(judge, member, &status, quota_bytes)?;
+                return self.on_settled(judge, member, &status);
             }
             Observation::Workload(Activity::Committed { entry, content, .. }) => match content {
                 Content::Command(command) => {
@@ -107,15 +105,16 @@ impl Checker for Quota {
 impl Quota {
     fn check_size(
         &mut self,
+        judge: &Judge,
         member: &MemberView<'_>,
         status: &ReplicaStatus,
         quota_bytes: u64,
-    ) -> Verdict {
+    ) -> CheckResult {
         let id = member.id();
         let bytes = status.state_bytes;
         let index = member.replica.store().applied_index();
         let known = *self.sizes.entry(index).or_insert(bytes);
-        require(ALIKE, known == bytes, || {
+        judge.require(Rule::QuotaIsAlike, known == bytes, || {
             format!(
                 "at {index} the state of {id} has {bytes} bytes, and that of another member {known}"
             )
@@ -123,7 +122,7 @@ impl Quota {
         if self.puts.contains(&index)
             && let Some(&before) = self.sizes.get(&index.wrapping_sub(1))
         {
-            require(BOUNDED, before <= quota_bytes || bytes == before, || {
+            judge.require(Rule::QuotaBoundsState, before <= quota_bytes || bytes == before, || {
                 format!(
                     "at {index} a put takes the state of {id} from {before} to {bytes} bytes of \
                      {quota_bytes}"
@@ -131,7 +130,7 @@ impl Quota {
             })?;
         }
         let lacks_space = bytes > quota_bytes || member.replica.is_low_on_space();
-        require(ALIKE, status.short.contains(&id) == lacks_space, || {
+        judge.require(Rule::QuotaIsAlike, status.short.contains(&id) == lacks_space, || {
             format!(
                 "{id} has {bytes} bytes of {quota_bytes}, and knows of no space at {:?}",
                 status.short
@@ -139,7 +138,12 @@ impl Quota {
         })
     }
 
-    fn on_settled(&mut self, member: &MemberView<'_>, status: &ReplicaStatus) -> Verdict {
+    fn on_settled(
+        &mut self,
+        judge: &Judge,
+        member: &MemberView<'_>,
+        status: &ReplicaStatus,
+    ) -> CheckResult {
         let has_space = |id| !status.short.contains(&id);
         let configuration = member.node().configuration();
         let is_full =
@@ -152,7 +156,7 @@ impl Quota {
         let stayed_full = is_full && !is_quorum(configuration, Quorum::Commit, was_free);
         known.is_full = is_full;
         known.short.clone_from(&status.short);
-        require(REFUSED, !stayed_full || taken.is_empty(), || {
+        judge.require(Rule::PutsNeedSpace, !stayed_full || taken.is_empty(), || {
             format!(
                 "{} takes {taken:?}, and knows that {:?} have no space",
                 member.id(),

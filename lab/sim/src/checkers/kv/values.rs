@@ -9,12 +9,12 @@ use tenure_raft::NodeId;
 use tenure_replica::CheckpointDone;
 use tenure_store::{Store, ValueError};
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Observation};
 use crate::plan::Plan;
-
-const KEPT: &str = "every-record-has-its-value";
-const BOUNDED: &str = "unsaved-values-are-bounded";
+use crate::rule::Rule;
 
 /// Checks the values that the store keeps in files instead of in memory. Each must be readable,
 /// unless the simulation damages that member's files. The total size of the values not yet saved to
@@ -23,15 +23,14 @@ const BOUNDED: &str = "unsaved-values-are-bounded";
 pub(crate) struct Values;
 
 impl Checker for Values {
-    const RULES: &'static [&'static str] = &[KEPT, BOUNDED];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let plan = moment.plan;
         match observation {
             _ if !plan.has_value_files => Ok(()),
             Observation::Started { member, .. } => {
-                check_kept(plan, member.id(), member.replica.store())
+                check_kept(judge, plan, member.id(), member.replica.store())
             }
             Observation::CheckpointJobDone {
                 member,
@@ -43,12 +42,14 @@ impl Checker for Values {
             } => replica
                 .checkpointed_machine()
                 .map(Kv::store)
-                .map_or(Ok(()), |store| check_kept(plan, *member, store)),
-            Observation::Workload(Activity::AtRest { members }) => members
-                .iter()
-                .try_for_each(|member| check_kept(plan, member.id(), member.replica.store())),
+                .map_or(Ok(()), |store| check_kept(judge, plan, *member, store)),
+            Observation::Workload(Activity::AtRest { members }) => {
+                members.iter().try_for_each(|member| {
+                    check_kept(judge, plan, member.id(), member.replica.store())
+                })
+            }
             Observation::Settled { member, .. } => {
-                check_bounded(plan, member.id(), member.replica.store())
+                check_bounded(judge, plan, member.id(), member.replica.store())
             }
             _ => Ok(()),
         }
@@ -59,7 +60,7 @@ fn is_damaged(plan: &Plan, member: NodeId) -> bool {
     plan.cluster.faults.bad_sectors_ppm > 0 && member.as_u64() == 1
 }
 
-fn check_kept(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
+fn check_kept(judge: &Judge, plan: &Plan, member: NodeId, store: &Store) -> CheckResult {
     let stored = store.puts().filter(|(_, value)| value.bytes().is_none());
     let mut errors = stored
         .filter_map(|(revision, value)| store.values().get(value.reference(revision)).read().err());
@@ -67,12 +68,12 @@ fn check_kept(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
     let is_planned =
         |error: &ValueError| error.errno.is_some() || error.kind == std::io::ErrorKind::Other;
     let error = errors.find(|error| !is_planned(error));
-    require(KEPT, error.is_none() || is_damaged(plan, member), || {
+    judge.require(Rule::EveryRecordHasItsValue, error.is_none() || is_damaged(plan, member), || {
         format!("{member} cannot read a value: {error:?}")
     })
 }
 
-fn check_bounded(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
+fn check_bounded(judge: &Judge, plan: &Plan, member: NodeId, store: &Store) -> CheckResult {
     let can_save = plan.cluster.faults.full_disk_us.is_none()
         && plan.cluster.faults.disk_error_us.is_none()
         && !is_damaged(plan, member);
@@ -80,7 +81,7 @@ fn check_bounded(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
     let entry_bytes = 3 * plan.clients.value_bytes;
     let bytes = store.values().unsaved_bytes();
     let bound = 3 * plan.cluster.replica.max_unsaved_bytes + entry_bytes as u64;
-    require(BOUNDED, !can_save || bytes <= bound, || {
+    judge.require(Rule::UnsavedValuesAreBounded, !can_save || bytes <= bound, || {
         format!("{member} has {bytes} bytes of unsaved values, of {bound} that it may")
     })
 }

@@ -18,16 +18,12 @@ use tenure_store::EventKind;
 use tenure_store::watch::{WatchBody, WatchResponse};
 
 use super::model::Model;
-use crate::checkers::checker::{Checker, Moment, Verdict, Violation, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Observation};
+use crate::rule::Rule;
 use crate::workload::{Change, change_of, next_after};
-
-const ORDERED: &str = "watch-ordered";
-const UNIQUE: &str = "watch-unique";
-const RELIABLE: &str = "watch-reliable";
-const ATOMIC: &str = "watch-atomic";
-const BOOKMARKABLE: &str = "watch-bookmarkable";
-const CREATED: &str = "watch-created";
 
 /// The progress of one watching client.
 #[derive(Clone, Debug)]
@@ -53,11 +49,8 @@ pub(crate) struct Watches {
 }
 
 impl Checker for Watches {
-    const RULES: &'static [&'static str] =
-        &[ORDERED, UNIQUE, RELIABLE, ATOMIC, BOOKMARKABLE, CREATED];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             Observation::Workload(Activity::Committed { time, caller, content, .. })
                 if moment.plan.watchers > 0 =>
@@ -85,7 +78,12 @@ impl Checker for Watches {
             }
             Observation::Workload(Activity::WatchTold { watcher, response }) => {
                 if let Some(known) = self.watchers.get_mut(watcher) {
-                    known.check(&format!("watcher {watcher}"), response, &self.model)?;
+                    known.check(
+                        moment.judge,
+                        &format!("watcher {watcher}"),
+                        response,
+                        &self.model,
+                    )?;
                     known.next = next_after(known.next, response);
                     known.is_created = true;
                 }
@@ -97,52 +95,68 @@ impl Checker for Watches {
 }
 
 impl Watcher {
-    fn check(&self, who: &str, response: &WatchResponse, model: &Model) -> Verdict {
+    fn check(
+        &self,
+        judge: &Judge,
+        who: &str,
+        response: &WatchResponse,
+        model: &Model,
+    ) -> CheckResult {
         let until = response.revision.unwrap_or(0);
         let [first, last] = self.keys;
         let happened = || model.changes(first..=last, self.next..=until);
         match &response.body {
-            WatchBody::Created if !self.is_created => Ok(()),
+            WatchBody::Created if !self.is_created => {
+                judge.pass(Rule::WatchCreated);
+                Ok(())
+            }
             WatchBody::Events { events, .. } if self.is_created => {
                 let told = events.iter().map(|event| {
                     let kind = if event.is_delete { EventKind::Delete } else { EventKind::Put };
                     change_of(&tenure_store::Event { kind, kv: event.kv })
                 });
                 let told: Vec<Change> = told.collect::<Option<_>>().unwrap_or_default();
-                check_told(who, &told, self.next, until, &happened())
+                check_told(judge, who, &told, self.next, until, &happened())
             }
-            WatchBody::Progress if self.is_created => check_nothing(who, until, &happened()),
+            WatchBody::Progress if self.is_created => check_nothing(judge, who, until, &happened()),
             WatchBody::Compacted { compact_revision } if self.is_created => {
-                require(RELIABLE, !self.must_last, || {
+                judge.require(Rule::WatchReliable, !self.must_last, || {
                     format!(
                         "{who} has read everything, \
                          and the compaction at {compact_revision} ends its watch"
                     )
                 })?;
-                check_forgotten(who, self.next, *compact_revision, model.compact_revision())
+                check_forgotten(judge, who, self.next, *compact_revision, model.compact_revision())
             }
-            body => Err(Violation { checker: CREATED, cause: format!("{who} is told {body:?}") }),
+            body => judge.require(Rule::WatchCreated, false, || format!("{who} is told {body:?}")),
         }
     }
 }
 
 /// Checks that the events `told`, which a watcher has received, are exactly the events `happened`
 /// that the model has for the revisions from `next` to `until`.
-fn check_told(who: &str, told: &[Change], next: i64, until: i64, happened: &[Change]) -> Verdict {
-    require(ORDERED, told.is_sorted_by_key(|&(revision, ..)| revision), || {
+fn check_told(
+    judge: &Judge,
+    who: &str,
+    told: &[Change],
+    next: i64,
+    until: i64,
+    happened: &[Change],
+) -> CheckResult {
+    judge.require(Rule::WatchOrdered, told.is_sorted_by_key(|&(revision, ..)| revision), || {
         format!("{who} is told of {told:?}, out of order")
     })?;
-    require(
-        UNIQUE,
+    judge.require(
+        Rule::WatchUnique,
         told.iter().all(|&(revision, ..)| revision >= next) && !has_twins(told),
         || format!("{who} has been told of all before {next}, and is told of {told:?}"),
     )?;
     let missing: Vec<&Change> = happened.iter().filter(|change| !told.contains(change)).collect();
     let is_torn = |missing: &&Change| told.iter().any(|other| other.0 == missing.0);
-    require(ATOMIC, !missing.iter().any(is_torn), || {
+    judge.require(Rule::WatchAtomic, !missing.iter().any(is_torn), || {
         format!("{who} is told of a part of a revision, without {missing:?}")
     })?;
-    require(RELIABLE, missing.is_empty() && told.len() == happened.len(), || {
+    judge.require(Rule::WatchReliable, missing.is_empty() && told.len() == happened.len(), || {
         format!(
             "{who} is told up to {until} of {told:?}, and {happened:?} has happened since {next}"
         )
@@ -151,8 +165,8 @@ fn check_told(who: &str, told: &[Change], next: i64, until: i64, happened: &[Cha
 
 /// Checks a progress notification for the revision `until`: `happened`, the undelivered events up
 /// to that revision, must be empty.
-fn check_nothing(who: &str, until: i64, happened: &[Change]) -> Verdict {
-    require(BOOKMARKABLE, happened.is_empty(), || {
+fn check_nothing(judge: &Judge, who: &str, until: i64, happened: &[Change]) -> CheckResult {
+    judge.require(Rule::WatchBookmarkable, happened.is_empty(), || {
         format!(
             "{who} is told that there is nothing else up to {until}, \
              and has not heard of {happened:?}"
@@ -163,8 +177,8 @@ fn check_nothing(who: &str, until: i64, happened: &[Change]) -> Verdict {
 /// Checks a watch that is cancelled as compacted. The reported compact revision `said` must be
 /// above `next`, the first revision that the watcher needs, and at most the model's compact
 /// revision `compacted`.
-fn check_forgotten(who: &str, next: i64, said: i64, compacted: i64) -> Verdict {
-    require(RELIABLE, next < said && said <= compacted, || {
+fn check_forgotten(judge: &Judge, who: &str, next: i64, said: i64, compacted: i64) -> CheckResult {
+    judge.require(Rule::WatchReliable, next < said && said <= compacted, || {
         format!(
             "{who} goes on at {next} and is told that all before {said} is forgotten; \
              that is {compacted}"
@@ -181,7 +195,9 @@ mod tests {
     use super::*;
 
     fn verdict_of(told: &[Change], happened: &[Change]) -> Option<&'static str> {
-        check_told("one", told, 5, 9, happened).err().map(|violation| violation.checker)
+        check_told(&Judge::default(), "one", told, 5, 9, happened)
+            .err()
+            .map(|violation| violation.checker)
     }
 
     #[test]
@@ -189,16 +205,20 @@ mod tests {
         let [five, six, also_six, seven] = [(5, 0, None), (6, 0, None), (6, 1, None), (7, 0, None)];
         let all = [five, six, also_six, seven];
         assert_eq!(verdict_of(&all, &all), None);
-        assert_eq!(verdict_of(&[six, also_six, five, seven], &all), Some(ORDERED));
-        assert_eq!(verdict_of(&[(4, 0, None), five], &[five]), Some(UNIQUE));
-        assert_eq!(verdict_of(&[five, five], &[five]), Some(UNIQUE));
-        assert_eq!(verdict_of(&[five, six, seven], &all), Some(ATOMIC));
-        assert_eq!(verdict_of(&[five, seven], &all), Some(RELIABLE));
-        assert_eq!(verdict_of(&[five], &[]), Some(RELIABLE));
-        assert!(check_nothing("one", 9, &[five]).is_err());
-        assert!(check_forgotten("one", 5, 6, 6).is_ok());
+        assert_eq!(
+            verdict_of(&[six, also_six, five, seven], &all),
+            Some(Rule::WatchOrdered.name())
+        );
+        assert_eq!(verdict_of(&[(4, 0, None), five], &[five]), Some(Rule::WatchUnique.name()));
+        assert_eq!(verdict_of(&[five, five], &[five]), Some(Rule::WatchUnique.name()));
+        assert_eq!(verdict_of(&[five, six, seven], &all), Some(Rule::WatchAtomic.name()));
+        assert_eq!(verdict_of(&[five, seven], &all), Some(Rule::WatchReliable.name()));
+        assert_eq!(verdict_of(&[five], &[]), Some(Rule::WatchReliable.name()));
+        assert!(check_nothing(&Judge::default(), "one", 9, &[five]).is_err());
+        assert!(check_forgotten(&Judge::default(), "one", 5, 6, 6).is_ok());
         assert!(
-            check_forgotten("one", 5, 5, 6).is_err() && check_forgotten("one", 5, 7, 6).is_err()
+            check_forgotten(&Judge::default(), "one", 5, 5, 6).is_err()
+                && check_forgotten(&Judge::default(), "one", 5, 7, 6).is_err()
         );
     }
 }

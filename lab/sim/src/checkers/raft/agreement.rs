@@ -23,13 +23,12 @@ use tenure_raft::{
 use tenure_replica::PeerMessage;
 use tenure_sim_cluster::history::Disks;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
+use crate::rule::Rule;
 
-const KNOWN: &str = "match-index-is-durable";
-const SHOWN: &str = "only-verified-entries";
-const STALE: &str = "stale-term-ignored";
-const LATER: &str = "later-term-adopted";
 /// The maximum amount by which a member's term rises on a message from a server that it does not
 /// know as a member (docs/internals/adr/0013-unknown-peers.md).
 const UNKNOWN_PEERS_STEP: u64 = 1 << 20;
@@ -97,10 +96,9 @@ impl Arriving {
 }
 
 impl Checker for Agreement {
-    const RULES: &'static [&'static str] = &[KNOWN, SHOWN, STALE, LATER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             Observation::Arrived {
                 member,
@@ -124,14 +122,16 @@ impl Checker for Agreement {
                 Ok(())
             }
             Observation::Handled { member } => match self.arriving.take() {
-                Some((before, arriving)) => self.on_handled(&before, member.node(), arriving),
+                Some((before, arriving)) => {
+                    self.on_handled(judge, &before, member.node(), arriving)
+                }
                 None => Ok(()),
             },
             Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
-                self.on_send(envelope)
+                self.on_send(judge, envelope)
             }
             Observation::Settled { member, .. } => {
-                check_known(member.node(), &moment.history.disks)
+                check_known(judge, member.node(), &moment.history.disks)
             }
             Observation::Started { member, .. } => {
                 self.on_started(member.id());
@@ -167,7 +167,7 @@ impl Before {
 }
 
 /// Checks that the entry at each of a leader's match indexes is on that follower's disk.
-fn check_known(node: &Node, disks: &Disks) -> Verdict {
+fn check_known(judge: &Judge, node: &Node, disks: &Disks) -> CheckResult {
     let log = node.log();
     for (follower, index) in node.match_indexes() {
         if index.0 == 0 {
@@ -178,7 +178,7 @@ fn check_known(node: &Node, disks: &Disks) -> Verdict {
         // The leader of a later term may have made the follower truncate its log.
         let disk = disks.log_of(follower);
         let follows = disk.hard_state().current_term == node.current_term();
-        require(KNOWN, !follows || disk.holds(entry), || {
+        judge.require(Rule::MatchIndexIsDurable, !follows || disk.holds(entry), || {
             format!("{} counts {entry} on {follower}, on whose disk it is not", node.id())
         })?;
     }
@@ -227,18 +227,26 @@ impl Agreement {
 
     /// Checks a node after it has handled a message: it must adopt a later term, ignore a message
     /// of an earlier term, and commit as a follower only entries known to match the leader's log.
-    fn on_handled(&self, before: &Before, node: &Node, arriving: Arriving) -> Verdict {
+    fn on_handled(
+        &self,
+        judge: &Judge,
+        before: &Before,
+        node: &Node,
+        arriving: Arriving,
+    ) -> CheckResult {
         let Arriving { term, is_known, may_be_unheard } = arriving;
         let most = if is_known {
             term
         } else {
             Term(before.hard_state.current_term.0 + UNKNOWN_PEERS_STEP)
         };
-        require(LATER, may_be_unheard || node.current_term() >= term.min(most), || {
-            format!("{} hears of term {term}, and stays in {}", node.id(), node.current_term())
-        })?;
+        judge.require(
+            Rule::LaterTermAdopted,
+            may_be_unheard || node.current_term() >= term.min(most),
+            || format!("{} hears of term {term}, and stays in {}", node.id(), node.current_term()),
+        )?;
         if term < before.hard_state.current_term {
-            require(STALE, before.is_as_before(node), || {
+            judge.require(Rule::StaleTermIgnored, before.is_as_before(node), || {
                 format!(
                     "{} is moved by a message of term {term}, in {}",
                     node.id(),
@@ -252,7 +260,7 @@ impl Agreement {
             .get(&(node.id(), node.current_term()))
             .map_or(Index(0), |shown| shown.through);
         let is_news = commit > before.commit_index && node.role() != RoleKind::Leader;
-        require(SHOWN, !is_news || commit <= through, || {
+        judge.require(Rule::OnlyVerifiedEntries, !is_news || commit <= through, || {
             format!(
                 "{} commits up to {commit}, and the leader has shown it the log up to {through}",
                 node.id()
@@ -261,7 +269,7 @@ impl Agreement {
     }
 
     /// Checks that a follower acknowledges only entries that it knows to match its leader's log.
-    fn on_send(&self, envelope: &Envelope) -> Verdict {
+    fn on_send(&self, judge: &Judge, envelope: &Envelope) -> CheckResult {
         let Message::AppendEntriesReply(AppendReply::Accepted { match_index: index }) =
             envelope.message
         else {
@@ -269,7 +277,7 @@ impl Agreement {
         };
         let shown = self.shown.get(&(envelope.from, envelope.term));
         let through = shown.map_or(Index(0), |shown| shown.through);
-        require(SHOWN, index <= through, || {
+        judge.require(Rule::OnlyVerifiedEntries, index <= through, || {
             format!("it was shown the log up to {through}, and sends {envelope}")
         })
     }
@@ -345,16 +353,19 @@ mod tests {
         let mut agreement = Agreement::default();
         let node = follower();
         agreement.on_arrival(&node, &append(EntryId::ZERO, &[id(1, 1)], 0));
-        agreement.on_send(&accepted(1)).unwrap();
-        assert_eq!(agreement.on_send(&accepted(2)).unwrap_err().checker, SHOWN);
+        agreement.on_send(&Judge::default(), &accepted(1)).unwrap();
+        assert_eq!(
+            agreement.on_send(&Judge::default(), &accepted(2)).unwrap_err().checker,
+            Rule::OnlyVerifiedEntries.name()
+        );
         // Entries that arrived early count when the gap before them is filled.
         agreement.on_arrival(&node, &append(id(4, 3), &[id(5, 3)], 0));
-        assert!(agreement.on_send(&accepted(5)).is_err());
+        assert!(agreement.on_send(&Judge::default(), &accepted(5)).is_err());
         agreement.on_arrival(&node, &append(id(1, 1), &[id(2, 3), id(3, 3), id(4, 3)], 0));
-        agreement.on_send(&accepted(5)).unwrap();
+        agreement.on_send(&Judge::default(), &accepted(5)).unwrap();
         agreement.on_started(member(2));
         assert!(
-            agreement.on_send(&accepted(1)).is_err(),
+            agreement.on_send(&Judge::default(), &accepted(1)).is_err(),
             "a member that has just started was shown nothing"
         );
     }
@@ -367,11 +378,14 @@ mod tests {
         let envelope = append(EntryId::ZERO, &[id(1, 1), id(2, 1)], 2);
         node.step(Time(1), envelope.clone());
         assert_eq!(
-            agreement.on_handled(&before, &node, arriving(3, true, false)).unwrap_err().checker,
-            SHOWN
+            agreement
+                .on_handled(&Judge::default(), &before, &node, arriving(3, true, false))
+                .unwrap_err()
+                .checker,
+            Rule::OnlyVerifiedEntries.name()
         );
         agreement.on_arrival(&follower(), &envelope);
-        agreement.on_handled(&before, &node, arriving(3, true, false)).unwrap();
+        agreement.on_handled(&Judge::default(), &before, &node, arriving(3, true, false)).unwrap();
     }
 
     #[test]
@@ -379,11 +393,14 @@ mod tests {
         let agreement = Agreement::default();
         let mut node = follower();
         let before = Before::from_node(&node);
-        agreement.on_handled(&before, &node, arriving(2, true, false)).unwrap();
+        agreement.on_handled(&Judge::default(), &before, &node, arriving(2, true, false)).unwrap();
         node.on_time(Time(u64::MAX / 2));
         assert_eq!(
-            agreement.on_handled(&before, &node, arriving(2, true, false)).unwrap_err().checker,
-            STALE
+            agreement
+                .on_handled(&Judge::default(), &before, &node, arriving(2, true, false))
+                .unwrap_err()
+                .checker,
+            Rule::StaleTermIgnored.name()
         );
     }
 
@@ -392,17 +409,20 @@ mod tests {
         let agreement = Agreement::default();
         let node = follower();
         let before = Before::from_node(&node);
-        agreement.on_handled(&before, &node, arriving(4, true, true)).unwrap();
+        agreement.on_handled(&Judge::default(), &before, &node, arriving(4, true, true)).unwrap();
         assert_eq!(
-            agreement.on_handled(&before, &node, arriving(4, true, false)).unwrap_err().checker,
-            LATER
+            agreement
+                .on_handled(&Judge::default(), &before, &node, arriving(4, true, false))
+                .unwrap_err()
+                .checker,
+            Rule::LaterTermAdopted.name()
         );
         assert_eq!(
             agreement
-                .on_handled(&before, &node, arriving(1 << 40, false, false))
+                .on_handled(&Judge::default(), &before, &node, arriving(1 << 40, false, false))
                 .unwrap_err()
                 .checker,
-            LATER
+            Rule::LaterTermAdopted.name()
         );
     }
 
@@ -432,13 +452,16 @@ mod tests {
             &LogJob::Write { hard_state, entries: Vec::new(), commit_index: Index(0), token },
         );
         disks.finish(member(1));
-        check_known(&node, &disks).unwrap();
+        check_known(&Judge::default(), &node, &disks).unwrap();
         step(
             &mut node,
             1,
             4,
             Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(2) }),
         );
-        assert_eq!(check_known(&node, &disks).unwrap_err().checker, KNOWN);
+        assert_eq!(
+            check_known(&Judge::default(), &node, &disks).unwrap_err().checker,
+            Rule::MatchIndexIsDurable.name()
+        );
     }
 }

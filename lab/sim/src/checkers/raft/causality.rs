@@ -19,13 +19,13 @@ use tenure_replica::{ForwardMissing, PeerMessage};
 use tenure_sim_cluster::TraceHash;
 use tenure_sim_cluster::quorum::is_quorum;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::machine_of;
 use crate::observation::{Activity, MemberView, Observation, ShownMessage, hash_message};
+use crate::rule::Rule;
 use crate::workload::{OperationId, Response};
-
-const READ: &str = "read-follows-quorum";
-const STALE: &str = "stale-reply-ignored";
 
 /// A logical time: the number of observations so far. It orders the events of each machine.
 type Step = u32;
@@ -77,10 +77,9 @@ pub(crate) struct Causality {
 }
 
 impl Checker for Causality {
-    const RULES: &'static [&'static str] = &[READ, STALE];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         self.step += 1;
         if self.clocks.is_empty() {
             let size = moment.plan.cluster.machines();
@@ -89,7 +88,7 @@ impl Checker for Causality {
         match observation {
             Observation::Sent { member, to, message, .. } => self.on_sent(member, *to, message),
             Observation::Arrived { member, from, message, is_heard: true } => {
-                return self.on_arrived(member, *from, message);
+                return self.on_arrived(judge, member, *from, message);
             }
             Observation::Started { member, .. } => {
                 self.starts.insert(member.id(), self.step);
@@ -107,7 +106,7 @@ impl Checker for Causality {
                 if let (Some(began), Response::Read { .. }) =
                     (self.reads.remove(operation), response)
                 {
-                    return self.check_read(*member, began);
+                    return self.check_read(judge, *member, began);
                 }
             }
             _ => {}
@@ -133,10 +132,11 @@ impl Causality {
 
     fn on_arrived(
         &mut self,
+        judge: &Judge,
         member: &MemberView<'_>,
         from: NodeId,
         message: &PeerMessage,
-    ) -> Verdict {
+    ) -> CheckResult {
         let to = member.id();
         // Messages from unknown peers have no clock.
         let Some(stamp) = self.stamps.get(&identity(from, to, message)) else { return Ok(()) };
@@ -171,7 +171,7 @@ impl Causality {
             }
             _ => false,
         };
-        require(STALE, !has_effect, || {
+        judge.require(Rule::StaleReplyIgnored, !has_effect, || {
             format!(
                 "{} has an effect, though {from} had not heard of this term or start of {to}",
                 ShownMessage { from, to, message }
@@ -179,7 +179,7 @@ impl Causality {
         })
     }
 
-    fn check_read(&self, member: NodeId, began: Step) -> Verdict {
+    fn check_read(&self, judge: &Judge, member: NodeId, began: Step) -> CheckResult {
         let own = machine_of(member);
         let has_heard = |id: NodeId| {
             id == member
@@ -188,7 +188,7 @@ impl Causality {
         };
         let is_confirmed =
             self.configurations.iter().rev().any(|it| is_quorum(it, Quorum::Commit, has_heard));
-        require(READ, is_confirmed, || {
+        judge.require(Rule::ReadFollowsQuorum, is_confirmed, || {
             format!("{member} answers a read, and knows of no quorum that has heard of it since")
         })
     }

@@ -5,35 +5,38 @@
 use tenure_raft::{EntryId, Event, Index, NodeId};
 use tenure_sim_cluster::history::Committed;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{MemberView, Observation};
-
-const CHECKER: &str = "committed-entries-stay";
+use crate::rule::Rule;
 
 /// Checks that the entries which members report as committed agree with each other.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct CommittedStay;
 
 impl Checker for CommittedStay {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let committed = &moment.history.committed;
         match observation {
             Observation::Raft { member, event: Event::CommitAdvanced { commit } } => {
                 if committed.is_news(*commit) {
-                    check_news(committed, member, *commit)
+                    check_news(judge, committed, member, *commit)
                 } else {
-                    check_known(committed, member.id(), *commit)
+                    check_known(judge, committed, member.id(), *commit)
                 }
             }
             Observation::Raft { member, event: Event::SnapshotInstalled { last_included } } => {
-                check_known(committed, member.id(), *last_included)
+                check_known(judge, committed, member.id(), *last_included)
             }
-            Observation::Started { member, .. } => {
-                check_known(committed, member.id(), member.node().log().snapshot().last_included)
-            }
+            Observation::Started { member, .. } => check_known(
+                judge,
+                committed,
+                member.id(),
+                member.node().log().snapshot().last_included,
+            ),
             _ => Ok(()),
         }
     }
@@ -41,9 +44,14 @@ impl Checker for CommittedStay {
 
 /// Checks that `commit`, which `member` reports as committed, is the entry already known to be
 /// committed at that index.
-fn check_known(committed: &Committed, member: NodeId, commit: EntryId) -> Verdict {
+fn check_known(
+    judge: &Judge,
+    committed: &Committed,
+    member: NodeId,
+    commit: EntryId,
+) -> CheckResult {
     let known = committed.term_at(commit.index);
-    require(CHECKER, known == Some(commit.term), || match known {
+    judge.require(Rule::CommittedEntriesStay, known == Some(commit.term), || match known {
         Some(term) => {
             format!("{member} says that {commit} is committed, and {}@{term} is", commit.index)
         }
@@ -53,17 +61,22 @@ fn check_known(committed: &Committed, member: NodeId, commit: EntryId) -> Verdic
 
 /// Checks the member that is the first to report `commit` as committed. Its log must agree with the
 /// entries committed earlier, and contain all newly committed entries.
-fn check_news(committed: &Committed, member: &MemberView<'_>, commit: EntryId) -> Verdict {
+fn check_news(
+    judge: &Judge,
+    committed: &Committed,
+    member: &MemberView<'_>,
+    commit: EntryId,
+) -> CheckResult {
     let known = committed.last_index();
     let log = member.node().log();
     let id = member.id();
     let agrees = known < log.start().index || log.term_at(known) == committed.term_at(known);
-    require(CHECKER, agrees, || {
+    judge.require(Rule::CommittedEntriesStay, agrees, || {
         format!("{id} commits {commit} on top of another entry at {known} than is committed")
     })?;
     let lacking =
         (known.0 + 1..=commit.index.0).map(Index).find(|&index| log.term_at(index).is_none());
-    require(CHECKER, lacking.is_none(), || {
+    judge.require(Rule::CommittedEntriesStay, lacking.is_none(), || {
         format!("{id} commits {commit} and lacks {}", lacking.unwrap_or_default())
     })
 }
@@ -78,11 +91,17 @@ mod tests {
     fn another_entry_at_a_committed_index_is_detected() {
         let committed = Committed::from_terms(&[1, 1, 2], Term(2));
         let member = NodeId::new(1).unwrap();
-        check_known(&committed, member, EntryId::new(Index(2), Term(1))).unwrap();
-        assert!(check_known(&committed, member, EntryId::ZERO).is_ok(), "an empty checkpoint");
-        let other = check_known(&committed, member, EntryId::new(Index(3), Term(3)));
-        assert_eq!(other.unwrap_err().checker, CHECKER);
-        let never = check_known(&committed, member, EntryId::new(Index(4), Term(2)));
+        check_known(&Judge::default(), &committed, member, EntryId::new(Index(2), Term(1)))
+            .unwrap();
+        assert!(
+            check_known(&Judge::default(), &committed, member, EntryId::ZERO).is_ok(),
+            "an empty checkpoint"
+        );
+        let other =
+            check_known(&Judge::default(), &committed, member, EntryId::new(Index(3), Term(3)));
+        assert_eq!(other.unwrap_err().checker, Rule::CommittedEntriesStay.name());
+        let never =
+            check_known(&Judge::default(), &committed, member, EntryId::new(Index(4), Term(2)));
         assert!(never.is_err(), "never committed");
     }
 }

@@ -8,10 +8,11 @@
 use tenure_raft::{EntryId, NodeId};
 use tenure_sim_cluster::history::Disks;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Observation, RecoveredLog};
-
-const CHECKER: &str = "durability";
+use crate::rule::Rule;
 
 /// Checks that a starting member recovers exactly the log that was durable, with or without the
 /// write in flight at its crash, and relies on no unsynced files.
@@ -19,14 +20,13 @@ const CHECKER: &str = "durability";
 pub(crate) struct Durability;
 
 impl Checker for Durability {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let Observation::Started { member, recovered, unsynced_names, .. } = observation else {
             return Ok(());
         };
-        require(CHECKER, unsynced_names.is_empty(), || {
+        judge.require(Rule::Durability, unsynced_names.is_empty(), || {
             format!(
                 "{} starts from what the next loss of power may take: {}",
                 member.id(),
@@ -34,20 +34,21 @@ impl Checker for Durability {
             )
         })?;
         let checkpoint = member.node().log().snapshot().last_included;
-        check_recovered(&moment.history.disks, member.id(), checkpoint, recovered)
+        check_recovered(judge, &moment.history.disks, member.id(), checkpoint, recovered)
     }
 }
 
 /// Checks that a recovered log equals the member's durable log, with or without the write that was
 /// in flight. `checkpoint` is the last entry of the checkpoint from which the member starts.
 fn check_recovered(
+    judge: &Judge,
     disks: &Disks,
     member: NodeId,
     checkpoint: EntryId,
     recovered: &RecoveredLog,
-) -> Verdict {
+) -> CheckResult {
     let [without, with] = disks.after_crash(member, checkpoint);
-    require(CHECKER, without.is_in(recovered) || with.is_in(recovered), || {
+    judge.require(Rule::Durability, without.is_in(recovered) || with.is_in(recovered), || {
         format!(
             "{member} had made durable {} and a log to {}, perhaps {} and {}, \
              and comes back with {} and {}",
@@ -103,7 +104,7 @@ mod tests {
             write(&mut disks, 2, &[id(1, 1), id(2, 2)]);
             disks.finish(member());
             write(&mut disks, 3, &[id(2, 3), id(3, 3)]);
-            check_recovered(&disks, member(), EntryId::ZERO, &recovered)
+            check_recovered(&Judge::default(), &disks, member(), EntryId::ZERO, &recovered)
         };
         after_crash(found(2, &[id(1, 1), id(2, 2)])).unwrap();
         after_crash(found(3, &[id(1, 1), id(2, 3), id(3, 3)])).unwrap();
@@ -114,7 +115,7 @@ mod tests {
             found(3, &[id(1, 1), id(2, 2)]),
             found(2, &[id(1, 1), id(2, 2), id(3, 2)]),
         ] {
-            assert_eq!(after_crash(lost).unwrap_err().checker, CHECKER);
+            assert_eq!(after_crash(lost).unwrap_err().checker, Rule::Durability.name());
         }
     }
 
@@ -125,7 +126,7 @@ mod tests {
             write(&mut disks, 3, &[id(1, 1), id(2, 2), id(3, 2)]);
             disks.finish(member());
             let recovered = RecoveredLog { start: checkpoint, ..found(3, &[]) };
-            check_recovered(&disks, member(), checkpoint, &recovered)
+            check_recovered(&Judge::default(), &disks, member(), checkpoint, &recovered)
         };
         restart_with(id(9, 3)).unwrap();
         restart_with(id(2, 3)).unwrap();

@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use tenure_raft::{EntryId, Envelope, Event, Index, Message, Node, NodeId, Term};
 use tenure_replica::PeerMessage;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
-
-const CHECKER: &str = "early-commit-announced";
+use crate::rule::Rule;
 
 /// Checks the entries that a follower commits before its leader.
 #[derive(Clone, Default, Debug)]
@@ -22,10 +23,8 @@ pub(crate) struct EarlyCommits {
 }
 
 impl Checker for EarlyCommits {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         let committed = &moment.history.committed;
         match observation {
             Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
@@ -40,7 +39,7 @@ impl Checker for EarlyCommits {
             Observation::Raft { member, event: Event::CommitAdvanced { commit } }
                 if committed.is_news(*commit) =>
             {
-                self.check(member.node(), committed.last_index(), *commit)
+                self.check(moment.judge, member.node(), committed.last_index(), *commit)
             }
             _ => Ok(()),
         }
@@ -49,18 +48,22 @@ impl Checker for EarlyCommits {
 
 impl EarlyCommits {
     /// Checks `node`, which is the first to commit the entries after `known`, up to `commit`.
-    fn check(&self, node: &Node, known: Index, commit: EntryId) -> Verdict {
+    fn check(&self, judge: &Judge, node: &Node, known: Index, commit: EntryId) -> CheckResult {
         let id = node.id();
         let Some(leader) = node.leader_id().filter(|&leader| leader != id) else { return Ok(()) };
         let term = node.current_term();
         let announced = self.announced.get(&(leader, term)).copied().unwrap_or_default();
-        require(CHECKER, commit.term == term && commit.index <= announced, || {
-            format!(
-                "{id} commits {commit}, and the leader of term {term} has announced {announced}"
-            )
-        })?;
+        judge.require(
+            Rule::EarlyCommitAnnounced,
+            commit.term == term && commit.index <= announced,
+            || {
+                format!(
+                    "{id} commits {commit}, and the leader of term {term} has announced {announced}"
+                )
+            },
+        )?;
         let change = node.log().configuration_index();
-        require(CHECKER, change <= known, || {
+        judge.require(Rule::EarlyCommitAnnounced, change <= known, || {
             format!("{id} commits {commit} before its leader commits the configuration at {change}")
         })
     }

@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use tenure_raft::{Envelope, Event, NodeId, Term};
 use tenure_replica::PeerMessage;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
-
-const CHECKER: &str = "election-safety";
+use crate::rule::Rule;
 
 /// Checks that each term has at most one leader, and that only this leader sends a leader's
 /// messages.
@@ -22,16 +23,15 @@ pub(crate) struct Elections {
 }
 
 impl Checker for Elections {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
-                self.on_send(envelope)
+                self.on_send(judge, envelope)
             }
             Observation::Raft { member, event: Event::BecameLeader { term, .. } } => {
-                self.on_leader(member.id(), *term)
+                self.on_leader(judge, member.id(), *term)
             }
             _ => Ok(()),
         }
@@ -39,18 +39,18 @@ impl Checker for Elections {
 }
 
 impl Elections {
-    fn on_leader(&mut self, member: NodeId, term: Term) -> Verdict {
+    fn on_leader(&mut self, judge: &Judge, member: NodeId, term: Term) -> CheckResult {
         let earlier = self.leaders.insert(term, member);
-        require(CHECKER, earlier.is_none(), || {
+        judge.require(Rule::ElectionSafety, earlier.is_none(), || {
             let earlier = earlier.expect("the rule was broken");
             format!("{member} is elected in term {term}, and {earlier} was before")
         })
     }
 
-    fn on_send(&self, envelope: &Envelope) -> Verdict {
+    fn on_send(&self, judge: &Judge, envelope: &Envelope) -> CheckResult {
         let Envelope { from, term, message, .. } = envelope;
         let may = !message.is_from_leader() || self.leaders.get(term) == Some(from);
-        require(CHECKER, may, || {
+        judge.require(Rule::ElectionSafety, may, || {
             format!("{from} speaks as the leader of term {term}, and is not: {envelope}")
         })
     }
@@ -69,21 +69,27 @@ mod tests {
     #[test]
     fn two_leaders_of_one_term_are_detected() {
         let mut elections = Elections::default();
-        elections.on_leader(id(1), Term(2)).unwrap();
-        elections.on_leader(id(2), Term(3)).unwrap();
-        assert_eq!(elections.on_leader(id(2), Term(2)).unwrap_err().checker, CHECKER);
-        assert!(elections.on_leader(id(2), Term(3)).is_err(), "the same one twice");
+        elections.on_leader(&Judge::default(), id(1), Term(2)).unwrap();
+        elections.on_leader(&Judge::default(), id(2), Term(3)).unwrap();
+        assert_eq!(
+            elections.on_leader(&Judge::default(), id(2), Term(2)).unwrap_err().checker,
+            Rule::ElectionSafety.name()
+        );
+        assert!(
+            elections.on_leader(&Judge::default(), id(2), Term(3)).is_err(),
+            "the same one twice"
+        );
     }
 
     #[test]
     fn heartbeat_from_a_non_leader_is_detected() {
         let mut elections = Elections::default();
-        elections.on_leader(id(1), Term(2)).unwrap();
+        elections.on_leader(&Judge::default(), id(1), Term(2)).unwrap();
         let message =
             Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) };
         let mut envelope = Envelope { from: id(1), to: id(2), term: Term(2), message };
-        elections.on_send(&envelope).unwrap();
+        elections.on_send(&Judge::default(), &envelope).unwrap();
         envelope.from = id(3);
-        assert!(elections.on_send(&envelope).is_err());
+        assert!(elections.on_send(&Judge::default(), &envelope).is_err());
     }
 }

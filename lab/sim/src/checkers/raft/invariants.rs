@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use tenure_raft::NodeId;
 use tenure_raft::invariants::{self, Summary};
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
-
-const EVENTS: &str = "configuration-events";
+use crate::rule::Rule;
 
 /// Runs the invariant checks of `tenure-raft` after each step of a member, and checks that the
 /// member reports every change of its configuration by an event.
@@ -19,10 +19,8 @@ pub(crate) struct Invariants {
 }
 
 impl Checker for Invariants {
-    const RULES: &'static [&'static str] = &[EVENTS];
-
     #[inline]
-    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             Observation::Started { member, .. } => {
                 self.before.insert(member.id(), invariants::summary(member.node()));
@@ -35,14 +33,18 @@ impl Checker for Invariants {
                     invariants::check_step(before, node);
                     *before = invariants::summary(node);
                 }
-                require(EVENTS, member.in_force == node.configuration(), || {
-                    format!(
-                        "{} uses {}, and said {}",
-                        node.id(),
-                        node.configuration(),
-                        member.in_force
-                    )
-                })
+                moment.judge.require(
+                    Rule::ConfigurationEvents,
+                    member.in_force == node.configuration(),
+                    || {
+                        format!(
+                            "{} uses {}, and said {}",
+                            node.id(),
+                            node.configuration(),
+                            member.in_force
+                        )
+                    },
+                )
             }
             _ => Ok(()),
         }

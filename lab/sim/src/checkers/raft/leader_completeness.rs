@@ -11,28 +11,28 @@
 use tenure_raft::{EntryId, Event, Node, Term};
 use tenure_sim_cluster::history::{Committed, Entries, Leaders, inherited_by};
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
-
-const CHECKER: &str = "leader-completeness";
+use crate::rule::Rule;
 
 /// Checks that every leader's log contains all entries committed in earlier terms.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LeaderCompleteness;
 
 impl Checker for LeaderCompleteness {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let Observation::Raft { member, event } = observation else { return Ok(()) };
         let history = moment.history;
         match event {
             Event::BecameLeader { term, .. } => {
-                check_elected(&history.committed, member.node(), *term)
+                check_elected(judge, &history.committed, member.node(), *term)
             }
             Event::CommitAdvanced { commit } if history.committed.is_news(*commit) => {
-                check_committed(&history.leaders, &history.entries, *commit)
+                check_committed(judge, &history.leaders, &history.entries, *commit)
             }
             _ => Ok(()),
         }
@@ -40,11 +40,11 @@ impl Checker for LeaderCompleteness {
 }
 
 /// Checks that a node which has just won `term` has every entry committed in earlier terms.
-fn check_elected(committed: &Committed, node: &Node, term: Term) -> Verdict {
+fn check_elected(judge: &Judge, committed: &Committed, node: &Node, term: Term) -> CheckResult {
     let Some(last) = committed.last_before(term) else { return Ok(()) };
     // By log matching, a log with the last entry has all earlier ones.
     let has_it = last.index < node.log().start().index || node.log().matches(last);
-    require(CHECKER, has_it, || {
+    judge.require(Rule::LeaderCompleteness, has_it, || {
         let inherited = inherited_by(node, term);
         format!(
             "{} leads term {term} with a log to {inherited}, and {last} was committed before",
@@ -55,10 +55,15 @@ fn check_elected(committed: &Committed, node: &Node, term: Term) -> Verdict {
 
 /// Checks that all leaders of later terms had the newly committed entry `commit` when they were
 /// elected.
-fn check_committed(leaders: &Leaders, entries: &Entries, commit: EntryId) -> Verdict {
+fn check_committed(
+    judge: &Judge,
+    leaders: &Leaders,
+    entries: &Entries,
+    commit: EntryId,
+) -> CheckResult {
     for (term, inherited) in leaders.after(commit.term) {
         let there = entries.term_behind(inherited, commit.index);
-        require(CHECKER, there == Some(commit.term), || {
+        judge.require(Rule::LeaderCompleteness, there == Some(commit.term), || {
             format!(
                 "{commit} is committed, and the leader of term {term} was elected with a log to \
                  {inherited}"
@@ -91,8 +96,14 @@ mod tests {
         let restored = Restored { snapshot, ..Restored::default() };
         let node = Node::new(id, Options::default(), 1, restored, Time(0));
         let committed = Committed::from_terms(&[1, 2], Term(2));
-        assert_eq!(check_elected(&committed, &node, Term(3)).unwrap_err().checker, CHECKER);
-        assert!(check_elected(&committed, &node, Term(2)).is_ok(), "its votes were given before");
+        assert_eq!(
+            check_elected(&Judge::default(), &committed, &node, Term(3)).unwrap_err().checker,
+            Rule::LeaderCompleteness.name()
+        );
+        assert!(
+            check_elected(&Judge::default(), &committed, &node, Term(2)).is_ok(),
+            "its votes were given before"
+        );
     }
 
     #[test]
@@ -101,9 +112,12 @@ mod tests {
         let mut entries = Entries::default();
         entries.learn(EntryId::ZERO, &[id(1, 1), id(2, 1), id(3, 2)].map(entry));
         let leaders = Leaders::from_inherited(BTreeMap::from([(Term(3), id(2, 1))]));
-        check_committed(&leaders, &entries, id(2, 1)).unwrap();
-        check_committed(&leaders, &entries, id(3, 3)).unwrap();
-        assert_eq!(check_committed(&leaders, &entries, id(3, 2)).unwrap_err().checker, CHECKER);
+        check_committed(&Judge::default(), &leaders, &entries, id(2, 1)).unwrap();
+        check_committed(&Judge::default(), &leaders, &entries, id(3, 3)).unwrap();
+        assert_eq!(
+            check_committed(&Judge::default(), &leaders, &entries, id(3, 2)).unwrap_err().checker,
+            Rule::LeaderCompleteness.name()
+        );
         assert_eq!(leaders.term_at(&entries, Term(3), Index(1)), Some(Term(1)));
         assert_eq!(leaders.term_at(&entries, Term(3), Index(3)), Some(Term(3)));
         assert_eq!(leaders.term_at(&entries, Term(4), Index(1)), None);

@@ -9,10 +9,11 @@ use tenure_raft::{Entry, EntryId, Event, Index, Message, Payload};
 use tenure_replica::{LogJob, PeerMessage};
 use tenure_sim_cluster::history::{Entries, History};
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{MemberView, Observation};
-
-const CHECKER: &str = "log-matching";
+use crate::rule::Rule;
 
 /// Checks that an index and a term identify the same entry, with the same preceding entry, in all
 /// logs.
@@ -20,16 +21,15 @@ const CHECKER: &str = "log-matching";
 pub(crate) struct LogMatching;
 
 impl Checker for LogMatching {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let history = moment.history;
         match observation {
             Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
                 match &envelope.message {
                     Message::AppendEntries { slice, .. } => {
-                        check(&history.entries, slice.prev(), slice.entries())
+                        check(judge, &history.entries, slice.prev(), slice.entries())
                     }
                     _ => Ok(()),
                 }
@@ -38,20 +38,21 @@ impl Checker for LogMatching {
                 let Some(first) = entries.first() else { return Ok(()) };
                 let prev_index = first.id.index.previous();
                 let prev_term = history.disks.log_of(*member).term_at(prev_index);
-                require(CHECKER, prev_term.is_some(), || {
+                judge.require(Rule::LogMatching, prev_term.is_some(), || {
                     format!("{} is written behind a hole", first.id)
                 })?;
                 check(
+                    judge,
                     &history.entries,
                     EntryId::new(prev_index, prev_term.unwrap_or_default()),
                     entries,
                 )
             }
             Observation::Started { recovered, .. } => {
-                check(&history.entries, recovered.start, &recovered.entries)
+                check(judge, &history.entries, recovered.start, &recovered.entries)
             }
             Observation::Raft { member, event: Event::CommitAdvanced { commit } } => {
-                check_proposed(history, member, *commit)
+                check_proposed(judge, history, member, *commit)
             }
             _ => Ok(()),
         }
@@ -60,19 +61,21 @@ impl Checker for LogMatching {
 
 /// Checks that `entries` follow `prev` without a gap, and that each equals the entry with the same
 /// index and term in `known`, if one was observed before.
-fn check(known: &Entries, mut prev: EntryId, entries: &[Entry]) -> Verdict {
+fn check(judge: &Judge, known: &Entries, mut prev: EntryId, entries: &[Entry]) -> CheckResult {
     for Entry { id, payload, .. } in entries {
-        require(CHECKER, prev.index.next() == id.index && prev.term <= id.term, || {
-            format!("{id} follows {prev}")
-        })?;
+        judge.require(
+            Rule::LogMatching,
+            prev.index.next() == id.index && prev.term <= id.term,
+            || format!("{id} follows {prev}"),
+        )?;
         if let Some(known) = known.known(*id) {
-            require(CHECKER, known.prev_term == prev.term, || {
+            judge.require(Rule::LogMatching, known.prev_term == prev.term, || {
                 format!(
                     "{id} follows an entry of term {} here and of term {} there",
                     prev.term, known.prev_term
                 )
             })?;
-            require(CHECKER, is_same(&known.payload, payload), || {
+            judge.require(Rule::LogMatching, is_same(&known.payload, payload), || {
                 format!("{id} is one thing here and another there")
             })?;
         }
@@ -83,10 +86,15 @@ fn check(known: &Entries, mut prev: EntryId, entries: &[Entry]) -> Verdict {
 
 /// Checks that every newly committed entry up to `commit` was observed earlier, in a log write or a
 /// message.
-fn check_proposed(history: &History, member: &MemberView<'_>, commit: EntryId) -> Verdict {
+fn check_proposed(
+    judge: &Judge,
+    history: &History,
+    member: &MemberView<'_>,
+    commit: EntryId,
+) -> CheckResult {
     for index in (history.committed.last_index().0 + 1..=commit.index.0).map(Index) {
         let id = EntryId::new(index, member.node().log().term_at(index).unwrap_or_default());
-        require(CHECKER, history.entries.known(id).is_some(), || {
+        judge.require(Rule::LogMatching, history.entries.known(id).is_some(), || {
             format!("{id} is committed, and nobody ever proposed it")
         })?;
     }
@@ -120,9 +128,9 @@ mod tests {
 
     /// Checks `entries` as if they were written after an entry of `prev_term`, and records them in
     /// `known`.
-    fn written(known: &mut Entries, prev_term: u64, entries: &[Entry]) -> Verdict {
+    fn written(known: &mut Entries, prev_term: u64, entries: &[Entry]) -> CheckResult {
         let prev = EntryId::new(entries[0].id.index.previous(), Term(prev_term));
-        check(known, prev, entries)?;
+        check(&Judge::default(), known, prev, entries)?;
         known.learn(prev, entries);
         Ok(())
     }
@@ -133,7 +141,10 @@ mod tests {
         written(&mut log, 0, &[entry(1, 1, "a"), entry(2, 1, "b")]).unwrap();
         written(&mut log, 1, &[entry(2, 2, "c")]).unwrap();
         written(&mut log, 1, &[entry(2, 1, "b")]).unwrap();
-        assert_eq!(written(&mut log, 1, &[entry(2, 1, "x")]).unwrap_err().checker, CHECKER);
+        assert_eq!(
+            written(&mut log, 1, &[entry(2, 1, "x")]).unwrap_err().checker,
+            Rule::LogMatching.name()
+        );
     }
 
     #[test]
@@ -146,6 +157,14 @@ mod tests {
     #[test]
     fn a_gap_is_detected() {
         let entries = [entry(3, 1, "a"), entry(5, 1, "b")];
-        assert!(check(&Entries::default(), EntryId::new(Index(2), Term(1)), &entries).is_err());
+        assert!(
+            check(
+                &Judge::default(),
+                &Entries::default(),
+                EntryId::new(Index(2), Term(1)),
+                &entries
+            )
+            .is_err()
+        );
     }
 }

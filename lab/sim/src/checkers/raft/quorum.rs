@@ -6,44 +6,45 @@ use tenure_raft::{Configuration, EntryId, Event, NodeId, Quorum, RoleKind, Term}
 use tenure_sim_cluster::history::Disks;
 use tenure_sim_cluster::quorum::is_quorum;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
-
-const CHECKER: &str = "committed-on-quorum";
+use crate::rule::Rule;
 
 /// Checks that each newly committed entry is durable on a quorum.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct CommittedOnQuorum;
 
 impl Checker for CommittedOnQuorum {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let Observation::Raft { member, event: Event::CommitAdvanced { commit } } = observation
         else {
             return Ok(());
         };
         let node = member.node();
         if node.role() == RoleKind::Leader {
-            check_term(node.id(), node.current_term(), *commit)?;
+            check_term(judge, node.id(), node.current_term(), *commit)?;
         }
         if !moment.history.committed.is_news(*commit) {
             return Ok(());
         }
-        check(&moment.history.disks, member.in_force, *commit, node.id())
+        check(judge, &moment.history.disks, member.in_force, *commit, node.id())
     }
 }
 
 /// Checks that `commit`, reported by `reporter`, is durable on a quorum of `configuration`.
 fn check(
+    judge: &Judge,
     disks: &Disks,
     configuration: &Configuration,
     commit: EntryId,
     reporter: NodeId,
-) -> Verdict {
+) -> CheckResult {
     let has_quorum = is_quorum(configuration, Quorum::Commit, |id| disks.log_of(id).holds(commit));
-    require(CHECKER, has_quorum, || {
+    judge.require(Rule::CommittedOnQuorum, has_quorum, || {
         let holders: Vec<String> = configuration
             .members()
             .filter(|&id| disks.log_of(id).holds(commit))
@@ -58,8 +59,8 @@ fn check(
 
 /// Checks that a leader advances its commit index only to entries of its own term. Entries of
 /// earlier terms are committed indirectly, never by counting replicas (paper §5.4.2, figure 8).
-fn check_term(leader: NodeId, term: Term, commit: EntryId) -> Verdict {
-    require(CHECKER, commit.term == term, || {
+fn check_term(judge: &Judge, leader: NodeId, term: Term, commit: EntryId) -> CheckResult {
+    judge.require(Rule::CommittedOnQuorum, commit.term == term, || {
         format!(
             "{leader} leads term {term} and says that {commit} is committed, of an earlier term"
         )
@@ -96,21 +97,30 @@ mod tests {
                 },
             );
             assert!(
-                check(&disks, &configuration, entry.id, id(1)).is_err(),
+                check(&Judge::default(), &disks, &configuration, entry.id, id(1)).is_err(),
                 "written and not yet durable"
             );
             disks.finish(id(number));
-            assert_eq!(check(&disks, &configuration, entry.id, id(1)).is_ok(), enough);
+            assert_eq!(
+                check(&Judge::default(), &disks, &configuration, entry.id, id(1)).is_ok(),
+                enough
+            );
         }
         let other = EntryId::new(Index(1), Term(2));
-        assert_eq!(check(&disks, &configuration, other, id(1)).unwrap_err().checker, CHECKER);
+        assert_eq!(
+            check(&Judge::default(), &disks, &configuration, other, id(1)).unwrap_err().checker,
+            Rule::CommittedOnQuorum.name()
+        );
     }
 
     #[test]
     fn committing_an_entry_of_an_earlier_term_by_counting_is_detected() {
         let id = NodeId::new(1).unwrap();
         let commit = EntryId::new(Index(2), Term(2));
-        assert!(check_term(id, Term(2), commit).is_ok());
-        assert_eq!(check_term(id, Term(4), commit).unwrap_err().checker, CHECKER);
+        assert!(check_term(&Judge::default(), id, Term(2), commit).is_ok());
+        assert_eq!(
+            check_term(&Judge::default(), id, Term(4), commit).unwrap_err().checker,
+            Rule::CommittedOnQuorum.name()
+        );
     }
 }

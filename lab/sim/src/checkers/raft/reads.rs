@@ -12,13 +12,12 @@ use std::collections::BTreeMap;
 use tenure_raft::{Envelope, Index, Message, NodeId, ReadId};
 use tenure_replica::PeerMessage;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Observation};
+use crate::rule::Rule;
 use crate::workload::{OperationId, Response};
-
-const CHECKER: &str = "read-sees-committed";
-const COMMITTED: &str = "read-index-committed";
-const ONCE: &str = "read-id-unique";
 
 /// Tracks pending reads, and checks that each sees all entries committed before its request.
 #[derive(Clone, Default, Debug)]
@@ -33,14 +32,13 @@ pub(crate) struct Reads {
 }
 
 impl Checker for Reads {
-    const RULES: &'static [&'static str] = &[CHECKER, COMMITTED, ONCE];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let committed = moment.history.committed.last_index();
         match observation {
             Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
-                return self.on_send(envelope, committed);
+                return self.on_send(judge, envelope, committed);
             }
             Observation::Workload(Activity::Accepted { operation, action, .. })
                 if !action.is_write() =>
@@ -51,7 +49,7 @@ impl Checker for Reads {
                 if let (Some(asked), Response::Read { state, .. }) =
                     (self.accepted.remove(operation), response)
                 {
-                    return check_response(*member, asked, Index(state.applied_index()));
+                    return check_response(judge, *member, asked, Index(state.applied_index()));
                 }
             }
             Observation::Started { member, .. } => self.on_started(member.id()),
@@ -70,13 +68,13 @@ impl Reads {
 
     /// Checks a ReadIndex request or reply that is sent while the cluster's commit index is
     /// `committed`.
-    fn on_send(&mut self, envelope: &Envelope, committed: Index) -> Verdict {
+    fn on_send(&mut self, judge: &Judge, envelope: &Envelope, committed: Index) -> CheckResult {
         match envelope.message {
             Message::ReadIndex { read } => {
                 let start = self.starts.get(&envelope.from).copied().unwrap_or_default();
                 let (_, since) =
                     *self.asked.entry((envelope.from, read)).or_insert((committed, start));
-                require(ONCE, since == start, || {
+                judge.require(Rule::ReadIdUnique, since == start, || {
                     format!(
                         "{} asks {read:?} again, and may be given the old answer",
                         envelope.from
@@ -84,13 +82,13 @@ impl Reads {
                 })
             }
             Message::ReadIndexReply { read, index: Some(index) } => {
-                require(COMMITTED, index <= committed, || {
+                judge.require(Rule::ReadIndexCommitted, index <= committed, || {
                     format!("only {committed} is committed, and may ever be: {envelope}")
                 })?;
                 // The request stays in the map, since it may be duplicated and get a second
                 // response.
                 let (asked, _) = self.asked.get(&(envelope.to, read)).copied().unwrap_or_default();
-                require(CHECKER, index >= asked, || {
+                judge.require(Rule::ReadSeesCommitted, index >= asked, || {
                     format!(
                         "{asked} was committed when {} asked, and it is told: {envelope}",
                         envelope.to
@@ -104,8 +102,8 @@ impl Reads {
 
 /// Checks that a read is served at an applied index of at least `committed`, the cluster's commit
 /// index when the read was received.
-fn check_response(member: NodeId, committed: Index, applied: Index) -> Verdict {
-    require(CHECKER, applied >= committed, || {
+fn check_response(judge: &Judge, member: NodeId, committed: Index, applied: Index) -> CheckResult {
+    judge.require(Rule::ReadSeesCommitted, applied >= committed, || {
         format!(
             "{member} answers a read at {applied}, and {committed} was committed when it was asked"
         )
@@ -123,14 +121,21 @@ mod tests {
         let [follower, leader] = [1, 2].map(|number| NodeId::new(number).unwrap());
         let mut reads = Reads::default();
         let mut send = |from, to, message, committed| {
-            reads.on_send(&Envelope { from, to, term: Term(3), message }, Index(committed))
+            reads.on_send(
+                &Judge::default(),
+                &Envelope { from, to, term: Term(3), message },
+                Index(committed),
+            )
         };
         let response =
             |index| Message::ReadIndexReply { read: ReadId(7), index: Some(Index(index)) };
         send(follower, leader, Message::ReadIndex { read: ReadId(7) }, 5).unwrap();
         send(leader, follower, response(5), 9).unwrap();
-        assert_eq!(send(leader, follower, response(4), 9).unwrap_err().checker, CHECKER);
-        assert!(check_response(follower, Index(5), Index(4)).is_err());
+        assert_eq!(
+            send(leader, follower, response(4), 9).unwrap_err().checker,
+            Rule::ReadSeesCommitted.name()
+        );
+        assert!(check_response(&Judge::default(), follower, Index(5), Index(4)).is_err());
     }
 
     #[test]
@@ -139,9 +144,12 @@ mod tests {
         let message = Message::ReadIndex { read: ReadId(7) };
         let question = Envelope { from: follower, to: leader, term: Term(3), message };
         let mut reads = Reads::default();
-        reads.on_send(&question, Index(5)).unwrap();
-        reads.on_send(&question, Index(6)).unwrap();
+        reads.on_send(&Judge::default(), &question, Index(5)).unwrap();
+        reads.on_send(&Judge::default(), &question, Index(6)).unwrap();
         reads.on_started(follower);
-        assert_eq!(reads.on_send(&question, Index(6)).unwrap_err().checker, ONCE);
+        assert_eq!(
+            reads.on_send(&Judge::default(), &question, Index(6)).unwrap_err().checker,
+            Rule::ReadIdUnique.name()
+        );
     }
 }

@@ -13,16 +13,11 @@ use tenure_raft::NodeId;
 use tenure_replica::{CheckpointDone, CheckpointJob};
 use tenure_store::StateHash;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
-
-const CHECKER: &str = "state-machine-safety";
-const COMMITTED: &str = "only-committed-applied";
-/// The name of the rule that no member has an etcd alarm. Members raise one if they compare their
-/// states and find a difference, which must never happen in a simulated run.
-const ALARMS: &str = "no-false-alarm";
-/// The rule that the revision which a member serves never decreases, even across restarts.
-const MONOTONIC: &str = "visible-revision-never-falls";
+use crate::rule::Rule;
 
 /// Checks four rules about the members' state machines:
 ///
@@ -42,25 +37,24 @@ pub(crate) struct StateMachines {
 }
 
 impl Checker for StateMachines {
-    const RULES: &'static [&'static str] = &[CHECKER, COMMITTED, ALARMS, MONOTONIC];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         match observation {
             Observation::Settled { member, .. } => {
                 let id = member.id();
                 let store = member.replica.store();
                 let index = store.applied_index();
                 let committed = moment.history.committed.last_index();
-                require(COMMITTED, index <= committed.0, || {
+                judge.require(Rule::OnlyCommittedApplied, index <= committed.0, || {
                     format!("{id} has applied {index}, but only {committed} is committed")
                 })?;
-                require(ALARMS, store.alarms().len() == 0, || {
+                judge.require(Rule::NoFalseAlarm, store.alarms().len() == 0, || {
                     format!("{id} knows of {:?}", store.alarms().collect::<Vec<_>>())
                 })?;
-                self.on_applied(id, index, store.state_hash())?;
+                self.on_applied(judge, id, index, store.state_hash())?;
                 if member.replica.has_caught_up() {
-                    self.on_shown(id, store.revision())
+                    self.on_shown(judge, id, store.revision())
                 } else {
                     Ok(())
                 }
@@ -70,14 +64,14 @@ impl Checker for StateMachines {
                 let store = member.replica.store();
                 let checkpoint = member.node().log().snapshot().last_included;
                 self.on_started(id, checkpoint.index.0);
-                self.on_state(id, checkpoint.index.0, store.state_hash())
+                self.on_state(judge, id, checkpoint.index.0, store.state_hash())
             }
             Observation::CheckpointJobBegun { member, .. } => {
                 let CheckpointJob::Take { state, .. } = &member.replica.checkpoint_jobs()[0] else {
                     return Ok(());
                 };
                 let store = state.machine().store();
-                self.on_state(member.id(), store.applied_index(), store.state_hash())
+                self.on_state(judge, member.id(), store.applied_index(), store.state_hash())
             }
             Observation::CheckpointJobDone {
                 member,
@@ -86,7 +80,7 @@ impl Checker for StateMachines {
                 ..
             } => {
                 let Some(kv) = replica.checkpointed_machine() else { return Ok(()) };
-                self.on_state(*member, last_included.index.0, kv.store().state_hash())
+                self.on_state(judge, *member, last_included.index.0, kv.store().state_hash())
             }
             _ => Ok(()),
         }
@@ -99,25 +93,37 @@ impl StateMachines {
         self.applied.insert(member, index);
     }
 
-    fn on_applied(&mut self, member: NodeId, index: u64, hash: StateHash) -> Verdict {
+    fn on_applied(
+        &mut self,
+        judge: &Judge,
+        member: NodeId,
+        index: u64,
+        hash: StateHash,
+    ) -> CheckResult {
         let applied = self.applied.entry(member).or_default();
         let before = std::mem::replace(applied, index);
-        require(CHECKER, index >= before, || {
+        judge.require(Rule::StateMachineSafety, index >= before, || {
             format!("{member} goes back from {before} to {index}")
         })?;
-        self.on_state(member, index, hash)
+        self.on_state(judge, member, index, hash)
     }
 
-    fn on_shown(&mut self, member: NodeId, revision: i64) -> Verdict {
+    fn on_shown(&mut self, judge: &Judge, member: NodeId, revision: i64) -> CheckResult {
         let before = self.shown.insert(member, revision).unwrap_or(0);
-        require(MONOTONIC, revision >= before, || {
+        judge.require(Rule::VisibleRevisionNeverFalls, revision >= before, || {
             format!("{member} shows revision {revision} after {before}")
         })
     }
 
-    fn on_state(&mut self, member: NodeId, index: u64, hash: StateHash) -> Verdict {
+    fn on_state(
+        &mut self,
+        judge: &Judge,
+        member: NodeId,
+        index: u64,
+        hash: StateHash,
+    ) -> CheckResult {
         let (known, first) = *self.states.entry(index).or_insert((hash, member));
-        require(CHECKER, known == hash, || {
+        judge.require(Rule::StateMachineSafety, known == hash, || {
             format!("at {index} the state of {member} is {hash}, and that of {first} was {known}")
         })
     }
@@ -131,12 +137,18 @@ mod tests {
     fn diverging_states_and_a_decreasing_applied_index_are_detected() {
         let [one, two] = [1, 2].map(|number| NodeId::new(number).unwrap());
         let mut states = StateMachines::default();
-        states.on_applied(one, 5, StateHash(50)).unwrap();
-        states.on_applied(two, 5, StateHash(50)).unwrap();
-        states.on_applied(one, 6, StateHash(60)).unwrap();
-        assert_eq!(states.on_applied(two, 6, StateHash(61)).unwrap_err().checker, CHECKER);
-        assert!(states.on_applied(one, 5, StateHash(50)).is_err(), "it goes back");
+        states.on_applied(&Judge::default(), one, 5, StateHash(50)).unwrap();
+        states.on_applied(&Judge::default(), two, 5, StateHash(50)).unwrap();
+        states.on_applied(&Judge::default(), one, 6, StateHash(60)).unwrap();
+        assert_eq!(
+            states.on_applied(&Judge::default(), two, 6, StateHash(61)).unwrap_err().checker,
+            Rule::StateMachineSafety.name()
+        );
+        assert!(
+            states.on_applied(&Judge::default(), one, 5, StateHash(50)).is_err(),
+            "it goes back"
+        );
         states.on_started(one, 5);
-        states.on_applied(one, 5, StateHash(50)).unwrap();
+        states.on_applied(&Judge::default(), one, 5, StateHash(50)).unwrap();
     }
 }

@@ -6,10 +6,10 @@
 use tenure_raft::{Envelope, HardState, Message, NodeId, RoleKind};
 use tenure_replica::PeerMessage;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::violation::CheckResult;
 use crate::observation::{MemberView, Observation};
-
-const CHECKER: &str = "leader-stickiness";
+use crate::rule::Rule;
 
 /// Checks that a vote request does not change the term or vote of a follower with a live leader.
 #[derive(Clone, Default, Debug)]
@@ -20,10 +20,8 @@ pub(crate) struct Stickiness {
 }
 
 impl Checker for Stickiness {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             Observation::Arrived {
                 member,
@@ -38,7 +36,7 @@ impl Checker for Stickiness {
             }
             Observation::Handled { member } => {
                 let Some((from, before)) = self.disturbance.take() else { return Ok(()) };
-                require(CHECKER, member.node().status().hard_state == before, || {
+                moment.judge.require(Rule::LeaderStickiness, member.node().status().hard_state == before, || {
                     let id = member.id();
                     format!(
                         "{id} has just heard its leader, and takes part in the election of {from}"

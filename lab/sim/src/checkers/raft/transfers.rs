@@ -5,20 +5,19 @@ use tenure_raft::{Envelope, Message, Node, NodeId, RoleKind};
 use tenure_replica::PeerMessage;
 use tenure_sim_cluster::history::Disks;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
-
-const CHECKER: &str = "transfer-target-up-to-date";
+use crate::rule::Rule;
 
 /// Checks that the target of a leadership transfer has the leader's whole log.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Transfers;
 
 impl Checker for Transfers {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         let Observation::Sent { member, to, message: PeerMessage::Raft(envelope), .. } =
             observation
         else {
@@ -31,18 +30,18 @@ impl Checker for Transfers {
         if member.node().role() != RoleKind::Leader || moment.plan.cluster.max_batching_us > 0 {
             return Ok(());
         }
-        check(&moment.history.disks, member.node(), *to)
+        check(moment.judge, &moment.history.disks, member.node(), *to)
     }
 }
 
 /// Checks that the whole log of the leader `from` is on the disk of `to`, to which it sends
 /// TimeoutNow. A target in a later term is exempt: it may have truncated its log, and ignores the
 /// message.
-fn check(disks: &Disks, from: &Node, to: NodeId) -> Verdict {
+fn check(judge: &Judge, disks: &Disks, from: &Node, to: NodeId) -> CheckResult {
     let last = from.log().last();
     let disk = disks.log_of(to);
     let is_over = disk.hard_state().current_term > from.current_term();
-    require(CHECKER, is_over || disk.holds(last), || {
+    judge.require(Rule::TransferTargetUpToDate, is_over || disk.holds(last), || {
         format!("{} tells {to} to take over, but {to} lacks {last}", from.id())
     })
 }

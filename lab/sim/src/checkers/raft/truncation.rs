@@ -14,10 +14,11 @@ use tenure_raft::{EntryId, Index, Node, NodeId, Term};
 use tenure_sim_cluster::CheckpointTask;
 use tenure_sim_cluster::history::{Change, DurableLog};
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
-
-const CHECKER: &str = "truncate-only-on-conflict";
+use crate::rule::Rule;
 
 /// Checks that no member removes entries that agree with its leader's log.
 #[derive(Clone, Default, Debug)]
@@ -28,10 +29,9 @@ pub(crate) struct Truncation {
 }
 
 impl Checker for Truncation {
-    const RULES: &'static [&'static str] = &[CHECKER];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let history = moment.history;
         match observation {
             Observation::LogJobDone { member } => {
@@ -39,7 +39,7 @@ impl Checker for Truncation {
                 let term = disk.hard_state().current_term;
                 match history.disks.in_flight(*member) {
                     Some(change) if history.leaders.knows(term) => {
-                        check_change(*member, disk, change, |index| {
+                        check_change(judge, *member, disk, change, |index| {
                             history.in_leaders_log(term, index)
                         })
                     }
@@ -54,14 +54,14 @@ impl Checker for Truncation {
                     return Ok(());
                 }
                 let agreed = last_agreed(before, |index| history.in_leaders_log(term, index));
-                check(member.id(), term, agreed, |id| after.holds(id))
+                check(judge, member.id(), term, agreed, |id| after.holds(id))
             }
             Observation::CheckpointJobBegun {
                 member,
                 job: CheckpointTask::Install(snapshot),
                 ..
             } if !self.paused.contains(&member.id()) => {
-                check_needed(member.node(), snapshot.last_included)
+                check_needed(judge, member.node(), snapshot.last_included)
             }
             Observation::Settled { member, .. } => {
                 if member.node().is_apply_paused() {
@@ -80,29 +80,34 @@ impl Checker for Truncation {
 /// Otherwise the log must be kept, including the entries after the snapshot (paper §7). The
 /// exception is a member that has paused applying entries, for example because its state is
 /// corrupt: it keeps its log and takes only the snapshot's state.
-fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
-    require(CHECKER, !node.log().matches(last_included) || node.is_apply_paused(), || {
-        format!(
-            "{} has {last_included} in its log, and installs a snapshot that ends there",
-            node.id()
-        )
-    })
+fn check_needed(judge: &Judge, node: &Node, last_included: EntryId) -> CheckResult {
+    judge.require(
+        Rule::TruncateOnlyOnConflict,
+        !node.log().matches(last_included) || node.is_apply_paused(),
+        || {
+            format!(
+                "{} has {last_included} in its log, and installs a snapshot that ends there",
+                node.id()
+            )
+        },
+    )
 }
 
 /// Checks that `change` removes only conflicting entries from `disk`, a member's durable log.
 /// `in_leaders_log` returns the term at an index in the log of the current term's leader.
 fn check_change(
+    judge: &Judge,
     member: NodeId,
     disk: &DurableLog,
     change: &Change,
     in_leaders_log: impl Fn(Index) -> Option<Term>,
-) -> Verdict {
+) -> CheckResult {
     let term = disk.hard_state().current_term;
     // Most changes only append.
     if change.keeps(disk.last()) || change.hard_state(disk.hard_state()).current_term != term {
         return Ok(());
     }
-    check(member, term, last_agreed(disk, in_leaders_log), |id| change.keeps(id))
+    check(judge, member, term, last_agreed(disk, in_leaders_log), |id| change.keeps(id))
 }
 
 /// The last entry in which a log agrees with the leader's.
@@ -116,12 +121,13 @@ fn last_agreed(
 }
 
 fn check(
+    judge: &Judge,
     member: NodeId,
     term: Term,
     agreed: Option<EntryId>,
     is_kept: impl Fn(EntryId) -> bool,
-) -> Verdict {
-    require(CHECKER, agreed.is_none_or(is_kept), || {
+) -> CheckResult {
+    judge.require(Rule::TruncateOnlyOnConflict, agreed.is_none_or(is_kept), || {
         let agreed = agreed.unwrap_or_default();
         format!(
             "{member} and the leader of term {term} both had {agreed}, and {member} has it no more"
@@ -168,7 +174,7 @@ mod tests {
             |index: Index| Some(Term([0, 1, 2].get(index.0 as usize).copied().unwrap_or(3)));
         disks.begin(member, job);
         let change = disks.in_flight(member).unwrap();
-        check_change(member, disks.log_of(member), change, leaders).is_ok()
+        check_change(&Judge::default(), member, disks.log_of(member), change, leaders).is_ok()
     }
 
     #[test]
@@ -184,9 +190,12 @@ mod tests {
                 .to_vec(),
         };
         let node = Node::new(NodeId::new(1).unwrap(), Options::default(), 1, restored, Time(0));
-        check_needed(&node, id(2, 3)).unwrap();
-        check_needed(&node, id(3, 3)).unwrap();
-        assert_eq!(check_needed(&node, id(1, 1)).unwrap_err().checker, CHECKER);
+        check_needed(&Judge::default(), &node, id(2, 3)).unwrap();
+        check_needed(&Judge::default(), &node, id(3, 3)).unwrap();
+        assert_eq!(
+            check_needed(&Judge::default(), &node, id(1, 1)).unwrap_err().checker,
+            Rule::TruncateOnlyOnConflict.name()
+        );
     }
 
     #[test]

@@ -11,11 +11,11 @@ use tenure_raft::{AppendReply, Envelope, Index, Message, SnapshotReply, Term};
 use tenure_replica::PeerMessage;
 use tenure_sim_cluster::history::DurableLog;
 
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
+use crate::checkers::violation::CheckResult;
 use crate::observation::Observation;
-
-const CHECKER: &str = "write-before-send";
-const GENUINE: &str = "sender-is-genuine";
+use crate::rule::Rule;
 
 /// Checks that each Raft message names its true sender and receiver, and that the term, vote and
 /// acknowledged entries that it reports are already on the sender's disk.
@@ -23,10 +23,9 @@ const GENUINE: &str = "sender-is-genuine";
 pub(crate) struct WriteBeforeSend;
 
 impl Checker for WriteBeforeSend {
-    const RULES: &'static [&'static str] = &[CHECKER, GENUINE];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
+        let judge = moment.judge;
         let Observation::Sent { member, to, message: PeerMessage::Raft(envelope), .. } =
             observation
         else {
@@ -34,10 +33,12 @@ impl Checker for WriteBeforeSend {
         };
         let from = member.id();
         let history = moment.history;
-        require(GENUINE, envelope.from == from && envelope.to == *to, || {
-            format!("{from} sends what it says {} sends", envelope.from)
-        })?;
-        check(history.disks.log_of(from), envelope, |index| {
+        judge.require(
+            Rule::SenderIsGenuine,
+            envelope.from == from && envelope.to == *to,
+            || format!("{from} sends what it says {} sends", envelope.from),
+        )?;
+        check(judge, history.disks.log_of(from), envelope, |index| {
             history.in_leaders_log(envelope.term, index)
         })
     }
@@ -46,12 +47,13 @@ impl Checker for WriteBeforeSend {
 /// Checks a message against its sender's disk, and against the log of the leader that it replies
 /// to: `in_leaders_log` returns the term of the leader's entry at an index, if that is known.
 fn check(
+    judge: &Judge,
     disk: &DurableLog,
     envelope: &Envelope,
     in_leaders_log: impl Fn(Index) -> Option<Term>,
-) -> Verdict {
+) -> CheckResult {
     let hard_state = disk.hard_state();
-    require(CHECKER, hard_state.current_term >= envelope.term, || {
+    judge.require(Rule::WriteBeforeSend, hard_state.current_term >= envelope.term, || {
         format!("on disk is {hard_state}, and it sends {envelope}")
     })?;
     let vote = match &envelope.message {
@@ -61,15 +63,17 @@ fn check(
     };
     let voted =
         vote.is_none() || hard_state.current_term > envelope.term || hard_state.voted_for == vote;
-    require(CHECKER, voted, || format!("on disk is {hard_state}, and it sends {envelope}"))?;
+    judge.require(Rule::WriteBeforeSend, voted, || {
+        format!("on disk is {hard_state}, and it sends {envelope}")
+    })?;
     let Some(acknowledged) = acknowledged(envelope) else { return Ok(()) };
-    require(CHECKER, disk.last().index >= acknowledged, || {
+    judge.require(Rule::WriteBeforeSend, disk.last().index >= acknowledged, || {
         format!("on disk is the log to {}, and it sends {envelope}", disk.last())
     })?;
     let there = in_leaders_log(acknowledged);
     let here = disk.term_at(acknowledged);
     let agrees = there.is_none() || here.is_none() || here == there;
-    require(CHECKER, agrees, || {
+    judge.require(Rule::WriteBeforeSend, agrees, || {
         let here = here.unwrap_or_default();
         let there = there.unwrap_or_default();
         format!(
@@ -128,7 +132,7 @@ mod tests {
         );
         disks.finish(id(1));
         let envelope = Envelope { from: id(1), to: id(to), term: Term(term), message };
-        check(disks.log_of(id(1)), &envelope, |_| Some(in_leaders_log)).is_ok()
+        check(&Judge::default(), disks.log_of(id(1)), &envelope, |_| Some(in_leaders_log)).is_ok()
     }
 
     #[test]

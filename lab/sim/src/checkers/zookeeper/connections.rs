@@ -12,21 +12,13 @@ use tenure_store::znodes::{Batch, Code, EventType, Op, Refusal, Session, TreeCom
 
 use super::model::{Model, Results, Znodes, grace_us, parent_of, read_znode, text};
 use super::watches::Watches;
-use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::checkers::checker::{Checker, Moment};
+use crate::checkers::judge::Judge;
 use crate::checkers::kv::user_model::UserModel;
+use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Fault, Observation, Traffic};
+use crate::rule::Rule;
 use crate::workload::{Content, Frame};
-
-const ORDER: &str = "session-order";
-const RESULTS: &str = "znode-results";
-const EVENTS: &str = "event-before-response";
-const MONOTONIC: &str = "zxid-never-falls";
-const SYNC: &str = "sync-sees-all";
-const EARLY: &str = "session-not-early";
-/// The rule that each member's zxid equals the reference model's zxid at the member's applied
-/// index. A difference means that the member executed other transactions than the model: for
-/// example, it ended a session, or accepted a write from a connection that the session had left.
-const TRANSACTIONS: &str = "znode-transactions";
 
 const PPM: u64 = 1_000_000;
 
@@ -76,11 +68,8 @@ pub(crate) struct Connections {
 }
 
 impl Checker for Connections {
-    const RULES: &'static [&'static str] =
-        &[ORDER, RESULTS, EVENTS, MONOTONIC, SYNC, EARLY, TRANSACTIONS];
-
     #[inline]
-    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             &Observation::Workload(Activity::ZooKeeper { client, connection, traffic, .. }) => {
                 return self.on_traffic(moment, client, connection, traffic);
@@ -106,7 +95,7 @@ impl Checker for Connections {
                 let zxid = member.replica.store().tree().zxid();
                 let expected =
                     self.zxids.range(..=index).next_back().map_or(zxid, |(_, zxid)| *zxid);
-                return require(TRANSACTIONS, zxid == expected, || {
+                return moment.judge.require(Rule::ZnodeTransactions, zxid == expected, || {
                     format!("at {index} {} has zxid {zxid}, not {expected}", member.id())
                 });
             }
@@ -125,7 +114,8 @@ impl Connections {
         moment: &Moment<'_>,
         command: &TreeCommand,
         time_us: u64,
-    ) -> Verdict {
+    ) -> CheckResult {
+        let judge = moment.judge;
         match command {
             TreeCommand::Connect(connect) => {
                 let result = self
@@ -134,9 +124,11 @@ impl Connections {
                     .map(|session| (session, self.model.zxid()));
                 let before =
                     self.by_id.entry(connect.connection).or_default().handshake.replace(result);
-                require(ORDER, before.is_none(), || format!("{connect:?} is executed twice"))
+                judge.require(Rule::SessionOrder, before.is_none(), || {
+                    format!("{connect:?} is executed twice")
+                })
             }
-            TreeCommand::Batch(batch) => self.on_batch(batch, time_us),
+            TreeCommand::Batch(batch) => self.on_batch(judge, batch, time_us),
             TreeCommand::Renew(sessions) => {
                 self.model.renew(sessions, time_us);
                 Ok(())
@@ -144,7 +136,7 @@ impl Connections {
             TreeCommand::Expire { due_us } => {
                 self.model.expire(time_us.min(*due_us)).into_iter().try_for_each(|session| {
                     self.expired_us.insert(session, moment.at_us);
-                    self.check_not_early(session)
+                    self.check_not_early(judge, session)
                 })
             }
             TreeCommand::EndSession(session) => {
@@ -155,21 +147,23 @@ impl Connections {
         }
     }
 
-    fn on_batch(&mut self, batch: &Batch, time_us: u64) -> Verdict {
+    fn on_batch(&mut self, judge: &Judge, batch: &Batch, time_us: u64) -> CheckResult {
         let connection = self.by_id.entry(batch.connection).or_default();
         let writes = batch.writes.iter().filter(|write| **write != Write::Barrier);
         for (write, zxid) in writes.zip(self.model.batch(batch, time_us)) {
             let next = connection.unexecuted.pop_front();
             let lacks_space = next.as_ref().is_some_and(|next| without_space(next) == *write);
-            require(ORDER, lacks_space || next.as_ref() == Some(write), || {
-                format!("{write:?} is executed, and {next:?} is next")
-            })?;
+            judge.require(
+                Rule::SessionOrder,
+                lacks_space || next.as_ref() == Some(write),
+                || format!("{write:?} is executed, and {next:?} is next"),
+            )?;
             connection.executed.push_back(zxid);
         }
         Ok(())
     }
 
-    fn check_not_early(&self, session: i64) -> Verdict {
+    fn check_not_early(&self, judge: &Judge, session: i64) -> CheckResult {
         /// The time after a clock jump during which sessions may expire early. It exceeds every
         /// session timeout.
         const WINDOW_US: u64 = 30_000_000;
@@ -179,7 +173,7 @@ impl Connections {
             return Ok(());
         };
         let has_jumped = self.jumped_us.is_some_and(|jumped_us| jumped_us + WINDOW_US > at_us);
-        require(EARLY, has_jumped || sure_us <= at_us, || {
+        judge.require(Rule::SessionNotEarly, has_jumped || sure_us <= at_us, || {
             format!("session {session:x} expires {} us early", sure_us - at_us)
         })
     }
@@ -190,7 +184,8 @@ impl Connections {
         client: usize,
         id: u64,
         traffic: Traffic<'_>,
-    ) -> Verdict {
+    ) -> CheckResult {
+        let judge = moment.judge;
         let connection = self.by_id.entry(id).or_default();
         match traffic {
             Traffic::Sent(Frame::Request(request)) => {
@@ -205,7 +200,7 @@ impl Connections {
             }
             Traffic::Output(Output::Connected(result)) => {
                 let found = result.map(|session| (session.id, session.generation));
-                require(RESULTS, Some(found) == connection.handshake, || {
+                judge.require(Rule::ZnodeResults, Some(found) == connection.handshake, || {
                     format!("#{id} gets {found:?}, not {:?}", connection.handshake)
                 })?;
                 (connection.session, connection.zxid) =
@@ -216,6 +211,7 @@ impl Connections {
             }
             Traffic::Output(Output::Response { zxid, result, .. }) => {
                 let sent_us = connection.on_response(
+                    judge,
                     &self.model,
                     *zxid,
                     result,
@@ -232,11 +228,11 @@ impl Connections {
                     - grace_us * PPM / (PPM - drift_ppm);
                 let sure_us = self.sure_until_us.entry(id).or_default();
                 *sure_us = (sent_us + lasts_us).max(*sure_us);
-                return self.check_not_early(id);
+                return self.check_not_early(judge, id);
             }
             Traffic::Received(Output::Response { zxid, .. }) => {
                 let before = self.seen.insert(client, *zxid).unwrap_or(0);
-                return require(MONOTONIC, *zxid >= before, || {
+                return judge.require(Rule::ZxidNeverFalls, *zxid >= before, || {
                     format!("z{client} sees zxid {zxid} after {before}")
                 });
             }
@@ -251,21 +247,24 @@ impl Connection {
     /// request was sent.
     fn on_response(
         &mut self,
+        judge: &Judge,
         model: &Model,
         zxid: i64,
         result: &Result<Response, Code>,
         is_linearizable: bool,
-    ) -> Verdict<u64> {
+    ) -> CheckResult<u64> {
         let Sent { request, at_us, committed } =
             self.sent.pop_front().expect("a response has a request");
         let what = || format!("{request:?} gets {result:?} at zxid {zxid}");
-        require(MONOTONIC, zxid >= self.zxid, || format!("{}, after {}", what(), self.zxid))?;
+        judge.require(Rule::ZxidNeverFalls, zxid >= self.zxid, || {
+            format!("{}, after {}", what(), self.zxid)
+        })?;
         let is_write = matches!(request, Request::Write(_));
         let next =
             if is_write { self.executed.pop_front() } else { self.executed.front().copied() };
         let is_in_order =
             if is_write { next == Some(zxid) } else { next.is_none_or(|next| zxid < next) };
-        require(ORDER, is_in_order && zxid <= model.zxid(), || {
+        judge.require(Rule::SessionOrder, is_in_order && zxid <= model.zxid(), || {
             format!("{}, and the next write has {next:?}", what())
         })?;
 
@@ -292,18 +291,21 @@ impl Connection {
                 );
                 let is_fresh =
                     matches!(read, Read::Sync) || is_linearizable && !matches!(read, Read::Ping);
-                require(SYNC, !is_fresh || zxid >= committed, || {
+                judge.require(Rule::SyncSeesAll, !is_fresh || zxid >= committed, || {
                     format!("{}, and {committed} was committed before", what())
                 })?;
                 is_result_of(read, result, &transaction.znodes)
             }
         };
-        require(RESULTS, is_right, || format!("{}; the model has {transaction:?}", what()))?;
+        judge.require(Rule::ZnodeResults, is_right, || {
+            format!("{}; the model has {transaction:?}", what())
+        })?;
         let events = std::mem::take(&mut self.events);
-        require(EVENTS, events == due, || {
-            format!("{} after the events {events:?}, not {due:?}", what())
-        })
-        .map(|()| at_us)
+        judge
+            .require(Rule::EventBeforeResponse, events == due, || {
+                format!("{} after the events {events:?}, not {due:?}", what())
+            })
+            .map(|()| at_us)
     }
 }
 
