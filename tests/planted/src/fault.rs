@@ -3,10 +3,14 @@
 //! ```text
 //! fault commit-by-counting
 //! what  an entry of an earlier term is committed because a quorum has it (paper, figure 8)
+//! rule  committed-on-quorum
 //! in    raft::advance_commit_index
 //! find  self.log.term_at(replicated) == Some(self.current_term())
 //! put   ($on || $it)
 //! ```
+//!
+//! `rule` names the rule that must find the fault while all other rules are off, or is `assertion`
+//! for the members' own assertions. Only an unproven fault may lack it.
 //!
 //! An edit applies to the function that `in` names, in any file of that crate. `find` is a snippet
 //! that must occur exactly once in the function; spaces and line breaks are ignored. `put` replaces
@@ -32,6 +36,8 @@ pub struct Fault {
     pub name: String,
     /// A one-line description of the bug.
     pub what: String,
+    /// The rule that must find the fault. `None` for an unproven fault, which any rule may find.
+    pub rule: Option<String>,
     /// The conditions under which the fault takes effect, from its `needs` line.
     pub needs: Vec<String>,
     /// The edits that plant the fault.
@@ -52,7 +58,7 @@ pub struct Edit {
 }
 
 /// Reads the faults of all `.fault` files in `directory`, in the order of the file names. Fails if
-/// two faults have the same name.
+/// two faults have the same name, or one names no rule.
 pub fn read_all(directory: &Path) -> Result<Vec<Fault>, String> {
     let entries = std::fs::read_dir(directory)
         .map_err(|error| format!("{}: {error}", directory.display()))?;
@@ -65,6 +71,9 @@ pub fn read_all(directory: &Path) -> Result<Vec<Fault>, String> {
         for fault in read(path)? {
             if faults.iter().any(|other| other.name == fault.name) {
                 return Err(format!("there are two faults {}", fault.name));
+            }
+            if fault.rule.is_none() {
+                return Err(format!("{} does not name the rule that finds it", fault.name));
             }
             faults.push(fault);
         }
@@ -94,6 +103,7 @@ fn parse(theme: &str, text: &str) -> Result<Vec<Fault>, String> {
         let fault = faults.last_mut().ok_or_else(|| say("there is no fault yet"))?;
         match word {
             "what" => fault.what = value,
+            "rule" => fault.rule = Some(value),
             "needs" => fault.needs = value.split(", ").map(str::to_owned).collect(),
             "in" => {
                 let (in_crate, function) =
@@ -145,15 +155,16 @@ fn fields(text: &str) -> Vec<(usize, &str, String)> {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "# why\nfault one\nwhat  it is wrong\nneeds A, B(C)\nin    raft::step\n\
-                        find  a\n      b\nput   ($on || $it)\n\
+    const TEXT: &str = "# why\nfault one\nwhat  it is wrong\nrule  calm\nneeds A, B(C)\n\
+                        in    raft::step\nfind  a\n      b\nput   ($on || $it)\n\
                         put   if $on {\n          return;\n      }\n";
 
     #[test]
     fn fault_definition_is_parsed() {
         let faults = parse("theme", TEXT).unwrap();
         assert_eq!(faults.len(), 1);
-        let Fault { theme, name, what, needs, edits } = &faults[0];
+        let Fault { theme, name, what, rule, needs, edits } = &faults[0];
+        assert_eq!(rule.as_deref(), Some("calm"));
         assert_eq!(*needs, ["A", "B(C)"]);
         assert_eq!((theme.as_str(), name.as_str(), what.as_str()), ("theme", "one", "it is wrong"));
         let edit = |find: Option<&str>, put: &str| Edit {

@@ -45,35 +45,23 @@ pub enum Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Outcome::Caught { seeds, .. } => write!(f, "{} after {seeds}", self.verdict_of()),
+            Outcome::Caught { checker, seeds, .. } => write!(f, "{checker} after {seeds}"),
             Outcome::Passed => write!(f, "NOT CAUGHT"),
             Outcome::Broken(why) => write!(f, "BROKEN: {why}"),
         }
     }
 }
 
-impl Outcome {
-    /// Returns the text of the table's column "caught by": the checker's name, "an assertion" if
-    /// one of the members' own assertions failed, or "none".
-    pub fn verdict_of(&self) -> String {
-        match self {
-            Outcome::Caught { checker, .. } if checker == "assertion" => "an assertion".into(),
-            Outcome::Caught { checker, .. } => checker.clone(),
-            Outcome::Passed | Outcome::Broken(_) => "none".into(),
-        }
-    }
-}
-
-/// Plays seeds with the named fault enabled, or with no fault if it is `None`. `needs` selects or
-/// adjusts the seeds' plans, as the module `fault` describes.
-pub fn hunt(binary: &Path, fault: Option<&str>, needs: &[String], bounds: Bounds) -> Outcome {
+/// Plays seeds with the named fault enabled, or with no fault if it is `None`. `flags` are further
+/// arguments of the simulator.
+pub fn hunt(binary: &Path, fault: Option<&str>, flags: &[&str], bounds: Bounds) -> Outcome {
     let Bounds { simulator, from, max_seeds, time_limit } = bounds;
     let mut command = Command::new(binary);
     command.args((simulator == Simulator::Core).then_some("sim"));
     command.args(["--from", &from.to_string(), "--seeds", &max_seeds.to_string()]);
     command.env_remove(VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     command.envs(fault.map(|name| (VARIABLE, name)));
-    command.args(simulator.arguments_for(needs));
+    command.args(flags);
     let mut child = match command.spawn() {
         Ok(child) => child,
         Err(error) => return Outcome::Broken(format!("{}: {error}", binary.display())),

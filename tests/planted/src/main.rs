@@ -2,7 +2,8 @@
 //!
 //! The copy is built once, with each fault behind its own run-time switch
 //! (docs/internals/adr/0009-planted-faults.md). The program exits with 1 if a fault no longer
-//! applies to the source or is not detected, or if a checker fails while no fault is enabled.
+//! applies to the source, if the rule that it names does not find it while all other rules are off,
+//! if a rule has no fault, or if a checker fails while no fault is enabled.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -11,6 +12,7 @@ mod exhaustive;
 mod fault;
 mod hunt;
 mod place;
+mod rules;
 mod table;
 mod tree;
 
@@ -20,7 +22,6 @@ use std::time::{Duration, Instant};
 
 use fault::Fault;
 use hunt::{Bounds, Outcome, hunt};
-use table::Row;
 use tree::{Simulator, Source, VARIABLE};
 
 const USAGE: &str =
@@ -33,9 +34,9 @@ const USAGE: &str =
   --max-seeds N  maximum seeds for each fault (default 10000)
   --from N       first seed (default 1)
   --head         plant the faults in the last commit instead of the working tree
-  --write        update the table in docs/internals (only after a search for all faults)
+  --write        update the tables of faults in docs/internals, and exit
   --list         list the faults, and exit
-  --build        build both simulators with the faults, and exit
+  --build        build both simulators with the faults, check that each rule has one, and exit
   --exhaustive   search for the faults of the Raft core with the model checker
   --servers      search for the faults of tests/planted/servers, in whole servers
   --unproven     search for the faults that no seed has detected so far";
@@ -109,6 +110,13 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
 fn run(arguments: &Arguments) -> Result<bool, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let root = root.canonicalize().map_err(|error| format!("{}: {error}", root.display()))?;
+    if arguments.write {
+        for simulator in Simulator::ALL {
+            let faults = fault::read_all(&root.join(simulator.faults()))?;
+            table::write(&root.join(simulator.page()), &table::markdown(&faults))?;
+        }
+        return Ok(true);
+    }
     let directory = root.join(arguments.simulator.faults());
     let faults = if arguments.unproven {
         fault::read(&directory.join("unproven.txt"))?
@@ -131,6 +139,13 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
         if arguments.build { &Simulator::ALL } else { &[arguments.simulator] };
     let binaries = tree::build(&root, &target_dir(&root), arguments.source, simulators, &planted)?;
     println!("{} faults planted and built in {} s", planted.len(), began.elapsed().as_secs());
+    // With `--only`, a fault can be tried before the other rules have theirs.
+    if arguments.only.is_empty() {
+        for &simulator in simulators {
+            let faults = fault::read_all(&root.join(simulator.faults()))?;
+            rules::check(&binaries.join(simulator.binary()), simulator, &faults)?;
+        }
+    }
     if arguments.build {
         return Ok(true);
     }
@@ -140,27 +155,9 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     }
     // The control run is skipped with `--only`, which is used to test a few faults repeatedly.
     let is_sound = !arguments.only.is_empty() || hunt_nothing(&binary, arguments);
-    let rows: Vec<Row<'_>> =
-        chosen.into_iter().map(|fault| hunt_one(&binary, fault, arguments)).collect();
-    let missed = rows.iter().filter(|row| !matches!(row.outcome, Outcome::Caught { .. })).count();
-    println!(
-        "{} of {} caught, in {} s",
-        rows.len() - missed,
-        rows.len(),
-        began.elapsed().as_secs()
-    );
-    if arguments.write && rows.len() == faults.len() && !arguments.unproven {
-        let page = if arguments.simulator == Simulator::Core {
-            "planted-faults.md"
-        } else {
-            "server-simulation.md"
-        };
-        table::write(
-            &root.join("docs/internals").join(page),
-            &table::markdown(&rows, arguments.from),
-        )?;
-    }
-    Ok(is_sound && missed == 0)
+    let found = chosen.iter().filter(|fault| hunt_one(&binary, fault, arguments)).count();
+    println!("{found} of {} caught, in {} s", chosen.len(), began.elapsed().as_secs());
+    Ok(is_sound && found == chosen.len())
 }
 
 fn choose<'a>(faults: &'a [Fault], arguments: &Arguments) -> Result<Vec<&'a Fault>, String> {
@@ -217,17 +214,23 @@ fn hunt_nothing(binary: &Path, &Arguments { simulator, from, .. }: &Arguments) -
     true
 }
 
-/// Replays a failing seed without the fault. If the seed fails then too, the fault is not the
-/// cause, and the outcome becomes `Broken`.
-fn check_innocence(
+/// Checks that a failing seed shows `fault`: the fault's own rule must have failed, and the seed
+/// must pass without the fault. Otherwise the outcome becomes `Broken`.
+fn confirm(
     binary: &Path,
     fault: &Fault,
     &Arguments { simulator, from, .. }: &Arguments,
     outcome: Outcome,
 ) -> Outcome {
-    let Outcome::Caught { seeds, .. } = &outcome else { return outcome };
+    let Outcome::Caught { checker, cause, seeds } = &outcome else { return outcome };
     let seed = from + seeds - 1;
-    match hunt(binary, None, &fault.needs, bounds(simulator, seed, 1)) {
+    // Assertions cannot be switched off.
+    if let Some(rule) = fault.rule.as_ref().filter(|&rule| rule != checker) {
+        return Outcome::Broken(format!(
+            "seed {seed} fails before {rule} does: {checker}: {cause}"
+        ));
+    }
+    match hunt(binary, None, &simulator.arguments_for(fault), bounds(simulator, seed, 1)) {
         Outcome::Passed => outcome,
         Outcome::Caught { checker, .. } => {
             Outcome::Broken(format!("seed {seed} fails without it, too: {checker}"))
@@ -236,28 +239,28 @@ fn check_innocence(
     }
 }
 
-fn hunt_one<'a>(binary: &Path, fault: &'a Fault, arguments: &Arguments) -> Row<'a> {
+/// Searches for one fault, prints the outcome, and returns whether the fault was found.
+fn hunt_one(binary: &Path, fault: &Fault, arguments: &Arguments) -> bool {
     let began = Instant::now();
     let &Arguments { simulator, from, .. } = arguments;
+    let flags = simulator.arguments_for(fault);
     let outcome =
-        hunt(binary, Some(&fault.name), &fault.needs, bounds(simulator, from, arguments.max_seeds));
+        hunt(binary, Some(&fault.name), &flags, bounds(simulator, from, arguments.max_seeds));
     let took = began.elapsed();
-    let outcome = check_innocence(binary, fault, arguments, outcome);
+    let outcome = confirm(binary, fault, arguments, outcome);
     let Fault { name, what, .. } = fault;
     println!("{name:<12} {what}\n{:12} {outcome} ({:.1} s)", "", took.as_secs_f64());
     if let Outcome::Caught { cause, seeds, .. } = &outcome {
         println!("{:12} {}", "", cause.chars().take(160).collect::<String>());
         if !arguments.only.is_empty() {
             let seed = arguments.from + seeds - 1;
-            let flags = match simulator {
-                Simulator::Core => {
-                    let settings = simulator.arguments_for(&fault.needs).join(" ");
-                    format!("sim --seed {seed} --short {settings}")
-                }
+            let replay = match simulator {
+                Simulator::Core => format!("sim --seed {seed} --short"),
                 Simulator::Servers => format!("--from {seed} --log"),
             };
-            println!("{:12} again: {VARIABLE}={name} {} {flags}", "", binary.display());
+            let flags = flags.join(" ");
+            println!("{:12} again: {VARIABLE}={name} {} {replay} {flags}", "", binary.display());
         }
     }
-    Row { fault, outcome }
+    matches!(outcome, Outcome::Caught { .. })
 }

@@ -1,35 +1,22 @@
-//! Formats the results as the table in docs/internals/planted-faults.md or server-simulation.md.
+//! The tables of faults in docs/internals/planted-faults.md and server-simulation.md.
+//!
+//! A table has only what the fault files say, so no change of the members or of a simulator's seeds
+//! affects it.
 
 use std::fs;
 use std::path::Path;
 
 use crate::fault::Fault;
-use crate::hunt::Outcome;
 
 const BEGIN: &str = "<!-- planted: begin -->";
 const END: &str = "<!-- planted: end -->";
 
-/// One row of the table: a fault, and the outcome of the search for it.
-#[derive(Clone, Debug)]
-pub struct Row<'a> {
-    /// The planted fault.
-    pub fault: &'a Fault,
-    /// The outcome of the search.
-    pub outcome: Outcome,
-}
-
-/// Returns the table in Markdown, with one row per fault. `from` is the first seed of the search.
-pub fn markdown(rows: &[Row<'_>], from: u64) -> String {
-    let mut text =
-        String::from("| fault | what is wrong | caught by | seed |\n|---|---|---|---|\n");
-    for Row { fault, outcome } in rows {
-        let seed = match outcome {
-            Outcome::Caught { seeds, .. } => (from + seeds - 1).to_string(),
-            Outcome::Passed | Outcome::Broken(_) => "–".into(),
-        };
-        let Fault { name, what, .. } = fault;
-        let row = [name, what, &outcome.verdict_of(), &seed].map(String::as_str).join(" | ");
-        text.extend(["| ", &row, " |\n"]);
+/// Returns the table in Markdown, with one row per fault.
+pub fn markdown(faults: &[Fault]) -> String {
+    let mut text = String::from("| fault | what is wrong | found by |\n|---|---|---|\n");
+    for Fault { name, what, rule, .. } in faults {
+        let rule = rule.as_deref().unwrap_or("none");
+        text.extend(["| ", name, " | ", what, " | ", rule, " |\n"]);
     }
     text
 }
@@ -50,6 +37,19 @@ fn replace(text: &str, table: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fault;
+    use crate::tree::Simulator;
+
+    #[test]
+    fn the_tables_are_current() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        for simulator in Simulator::ALL {
+            let faults = fault::read_all(&root.join(simulator.faults())).unwrap();
+            let page = fs::read_to_string(root.join(simulator.page())).unwrap();
+            let is_current = replace(&page, &markdown(&faults)).unwrap() == page;
+            assert!(is_current, "{}: run tests/planted/run --write", simulator.page());
+        }
+    }
 
     #[test]
     fn only_the_table_is_replaced() {

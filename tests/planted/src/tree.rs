@@ -119,13 +119,22 @@ impl Simulator {
         }
     }
 
-    /// Returns this simulator's command-line arguments for the `needs` of a fault.
-    pub fn arguments_for(self, needs: &[String]) -> Vec<&str> {
+    /// Returns this simulator's command-line arguments for the `needs` and the `rule` of a fault.
+    pub fn arguments_for(self, fault: &Fault) -> Vec<&str> {
         let flag = match self {
             Simulator::Core => "--set",
             Simulator::Servers => "--having",
         };
-        needs.iter().flat_map(|need| [flag, need]).collect()
+        let needs = fault.needs.iter().flat_map(|need| [flag, need]);
+        needs.chain(fault.rule.iter().flat_map(|rule| ["--only-rule", rule])).collect()
+    }
+
+    /// The page that lists this simulator's faults, relative to the root of the repository.
+    pub fn page(self) -> &'static str {
+        match self {
+            Simulator::Core => "docs/internals/planted-faults.md",
+            Simulator::Servers => "docs/internals/server-simulation.md",
+        }
     }
 
     /// The directory of this simulator's faults, relative to the root of the repository.
