@@ -147,6 +147,18 @@ enum Phase {
     Over,
 }
 
+impl Phase {
+    /// The goal that the cluster has missed if this phase exceeds its time limit.
+    fn goal(self) -> Goal {
+        match self {
+            Phase::Progress => Goal::Progress,
+            Phase::Waiting => Goal::NobodyWaits,
+            Phase::Changing => Goal::Change,
+            _ => Goal::Convergence,
+        }
+    }
+}
+
 /// The time limit of a phase. It is extended, up to a final deadline, as long as logs grow and
 /// entries are committed, so that a backlog can be worked off.
 #[derive(Clone, Default, Debug)]
@@ -325,7 +337,10 @@ impl Run {
             },
             Phase::Over => {}
             _ => {
-                if self.is_reached() || self.has_timed_out() {
+                if self.is_reached() {
+                    self.show_reached();
+                    self.go_on();
+                } else if self.has_timed_out() {
                     self.go_on();
                 } else {
                     self.look_us = self.now_us() + LOOK_US;
@@ -375,6 +390,21 @@ impl Run {
         }
     }
 
+    /// Reports the goal of this phase as reached, if the run has put it to the test.
+    fn show_reached(&mut self) {
+        let world = &mut self.world;
+        let plan = &world.workload.plan;
+        let has_waiting_clients = plan.watchers + plan.lease_clients + plan.zookeeper_clients > 0;
+        match (self.phase, self.moved) {
+            (Phase::Waiting, _) if !has_waiting_clients => {}
+            (Phase::Changing, None) => {}
+            (Phase::Changing, Some((id, _))) if !world.history.configuration().is_member(id) => {
+                quiescence::show_untested(world, Goal::Change, "the member was removed meanwhile");
+            }
+            (phase, _) => quiescence::show_reached(world, phase.goal()),
+        }
+    }
+
     /// Ends the current phase, and begins the next one.
     fn go_on(&mut self) {
         let limit_us = self.world.workload.plan.convergence_within_us;
@@ -404,7 +434,7 @@ impl Run {
                 self.time_limit.last_deadline_us = self.now_us() + within_us;
             }
             Phase::Changing => {
-                self.placement = PlacementTest::new(&self.world);
+                self.placement = PlacementTest::new(&mut self.world);
                 self.phase = Phase::Placing;
             }
             Phase::Placing => self.await_that(Phase::Resting, limit_us, machines),
@@ -453,13 +483,7 @@ impl Run {
         let is_lost = is_storm
             || now_us >= time_limit.last_deadline_us.min(time_limit.since_us + time_limit.for_us);
         if is_lost {
-            let goal = match self.phase {
-                Phase::Progress => Goal::Progress,
-                Phase::Waiting => Goal::NobodyWaits,
-                Phase::Quiet | Phase::Led | Phase::Changing => Goal::Change,
-                _ => Goal::Convergence,
-            };
-            quiescence::show_stuck(&mut self.world, goal, idle_us);
+            quiescence::show_stuck(&mut self.world, self.phase.goal(), idle_us);
         }
         is_lost
     }

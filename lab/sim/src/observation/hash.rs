@@ -134,6 +134,7 @@ fn hash_activity<H: Hasher>(activity: &Activity<'_>, state: &mut H) {
         Activity::FaultsEnded { members } | Activity::AtRest { members } => {
             put(&[members.len() as u64]);
         }
+        Activity::Reached { goal } | Activity::Untested { goal, .. } => put(&[goal as u64]),
         Activity::Stuck { goal, idle_us, .. } => put(&[goal as u64, idle_us]),
     }
 }

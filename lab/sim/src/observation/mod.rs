@@ -42,6 +42,8 @@ pub enum Activity<'a> {
         caller: Option<&'a Caller>,
         /// The decoded content of the entry.
         content: &'a Content,
+        /// The size of the state after the entry, in bytes. It is known only in runs with a quota.
+        state_bytes: Option<u64>,
     },
     /// A client makes a request, or retries it.
     Invoked {
@@ -151,6 +153,18 @@ pub enum Activity<'a> {
         /// The running members.
         members: &'a [MemberView<'a>],
     },
+    /// A healed cluster has reached a goal within the time limit.
+    Reached {
+        /// The goal that was reached.
+        goal: Goal,
+    },
+    /// A run has to go on without knowing whether the cluster would have reached a goal.
+    Untested {
+        /// The goal that was not tested.
+        goal: Goal,
+        /// The circumstance that prevented the test.
+        reason: &'static str,
+    },
     /// A healed cluster has failed to reach a goal within the time limit.
     Stuck {
         /// The goal that was not reached.
@@ -224,6 +238,8 @@ impl Detail {
             | Observation::Disconnected { .. }
             | Observation::Workload(
                 Activity::Committed { .. }
+                | Activity::Reached { .. }
+                | Activity::Untested { .. }
                 | Activity::Invoked { .. }
                 | Activity::Completed { .. }
                 | Activity::WatchBegun { .. }
@@ -292,6 +308,10 @@ impl fmt::Display for Activity<'_> {
                 write!(f, "{member} answers {operation}")
             }
             Activity::FaultsEnded { .. } => write!(f, "the time of faults is over"),
+            Activity::Reached { goal } => write!(f, "the goal {goal:?} is reached"),
+            Activity::Untested { goal, reason } => {
+                write!(f, "the goal {goal:?} is not tested: {reason}")
+            }
             Activity::Stuck { idle_us, state, .. } => {
                 write!(f, "nothing for {} s: {state}", idle_us / 1_000_000)
             }

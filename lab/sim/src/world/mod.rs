@@ -176,7 +176,9 @@ impl Workload for KvWorkload {
             content = Content::Command(Box::new(Command::Cluster(ClusterCommand::NoSpace)));
         }
         let caller = caller.as_ref();
-        report(world, Activity::Committed { entry: id, time, caller, content: &content });
+        let state_bytes = quota_store.as_ref().map(Store::size_bytes);
+        let content = &content;
+        report(world, Activity::Committed { entry: id, time, caller, content, state_bytes });
     }
 
     fn on_notice(front_end: &mut FrontEnd, notice: Notice) {

@@ -64,9 +64,9 @@ impl Counts {
 }
 
 impl PlacementTest {
-    /// Returns the test, unless a slowdown would not stand out in this cluster, or a quorum would
-    /// need the slow member.
-    pub(crate) fn new(world: &World) -> Option<PlacementTest> {
+    /// Returns the test, or `None` if placement is off or the cluster has too few voters for it. The
+    /// test is skipped if a slowdown would not stand out, or a quorum would need the slow member.
+    pub(crate) fn new(world: &mut World) -> Option<PlacementTest> {
         let plan = &world.workload.plan.cluster;
         let is_fast = plan.network.mean_extra_delay_us <= 1_000
             && plan.network.bandwidth_bytes_per_s >= 1_000_000
@@ -75,11 +75,18 @@ impl PlacementTest {
             && plan.replica.raft.election_timeout_us >= 1_000_000;
         let configured = &world.history.configuration().voters;
         let count = voters(world).len();
-        let is_plain = count >= 3
-            && configured.quorums().is_none()
-            && configured.total_votes() == count as u64;
-        let is_on = plan.replica.leader_placement == LeaderPlacement::On;
-        (is_on && is_fast && is_plain).then(|| PlacementTest {
+        let has_plain_quorums =
+            configured.quorums().is_none() && configured.total_votes() == count as u64;
+        if plan.replica.leader_placement != LeaderPlacement::On || count < 3 {
+            return None;
+        }
+        if !is_fast {
+            return skip(world, "the hardware is slow, or the election timeout is short");
+        }
+        if !has_plain_quorums {
+            return skip(world, "votes or quorums are configured");
+        }
+        Some(PlacementTest {
             stage: Stage::WarmUp,
             steps: 0,
             favourite: 0,
@@ -103,18 +110,19 @@ impl PlacementTest {
 
     /// Checks the stage that has ended, and begins the next one, if any.
     fn next_stage(&mut self, world: &mut World) -> Option<()> {
-        let leader = quiescence::agreed_leader(world)?;
+        let Some(leader) = quiescence::agreed_leader(world) else {
+            return skip(world, "the members agree on no leader");
+        };
         // A transfer in progress has no term yet, so it would hide an election from the test below.
         let node = world.members[leader].process.as_ref()?.replica.node();
         let is_transferring = node.transfer_duration_us(Time(u64::MAX)) > 0;
         if is_transferring {
-            return None;
+            return skip(world, "a transfer is in progress");
         }
         let now = Counts::from_world(world);
         let before = std::mem::replace(&mut self.before, now);
         if now.term.0 != before.term.0 + now.transfers - before.transfers {
-            // There was an ordinary election, or a transfer has failed.
-            return None;
+            return skip(world, "there was an election, or a transfer has failed");
         }
         self.check(world, leader, now.automatic_transfers - before.automatic_transfers);
 
@@ -133,7 +141,7 @@ impl PlacementTest {
             }
             // A paused relay forwards nothing, so no other member would be a better leader.
             Stage::AllSlow if slowdown == Slowdown::Cpu && is_relay(world, self.favourite) => {
-                return None;
+                return skip(world, "the slow leader is the only relay");
             }
             Stage::AllSlow => {
                 slow_down_all(world, None, Some(self.favourite));
@@ -171,11 +179,22 @@ impl PlacementTest {
         };
         let stage_us = STEPS * world.workload.plan.cluster.replica.raft.election_timeout_us / 2;
         if transfers > max_transfers {
-            quiescence::show_stuck(world, Goal::LeaderStays, stage_us);
-        } else if !has_moved {
+            return quiescence::show_stuck(world, Goal::LeaderStays, stage_us);
+        }
+        quiescence::show_reached(world, Goal::LeaderStays);
+        if !has_moved {
             quiescence::show_stuck(world, Goal::LeaderMoves, stage_us);
+        } else if max_transfers > 0 {
+            quiescence::show_reached(world, Goal::LeaderMoves);
         }
     }
+}
+
+/// Reports that the rest of the test is skipped for `reason`, and returns `None`.
+fn skip<T>(world: &mut World, reason: &'static str) -> Option<T> {
+    quiescence::show_untested(world, Goal::LeaderMoves, reason);
+    quiescence::show_untested(world, Goal::LeaderStays, reason);
+    None
 }
 
 fn voters(world: &World) -> Vec<usize> {

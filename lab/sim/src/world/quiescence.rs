@@ -124,6 +124,16 @@ pub(crate) fn has_moved(world: &World, id: NodeId) -> bool {
         == peer_urls(id, LAST_ADDRESS)
 }
 
+/// Emits the observation that `goal` was reached in time.
+pub(crate) fn show_reached(world: &mut World, goal: Goal) {
+    report(world, Activity::Reached { goal });
+}
+
+/// Emits the observation that `goal` cannot be tested, for `reason`.
+pub(crate) fn show_untested(world: &mut World, goal: Goal, reason: &'static str) {
+    report(world, Activity::Untested { goal, reason });
+}
+
 /// Emits the observation that `goal` was not reached in time.
 pub(crate) fn show_stuck(world: &mut World, goal: Goal, idle_us: u64) {
     let state = describe(world);

@@ -44,11 +44,6 @@ impl Leaders {
         self.inherited.range(term.next()..).map(|(term, inherited)| (*term, *inherited))
     }
 
-    /// Whether the term has, or had, a leader.
-    pub fn knows(&self, term: Term) -> bool {
-        self.inherited.contains_key(&term)
-    }
-
     /// The index of the first entry that the leader of `term` has created.
     pub fn first_of(&self, term: Term) -> Option<Index> {
         self.inherited.get(&term).map(|inherited| inherited.index.next())

@@ -19,6 +19,9 @@ use crate::workload::{ClientResponse, Response};
 /// The number of resent entries that the checker tolerates in a run without faults, per follower
 /// and change of leader.
 const MAX_HANDED_OVER: u64 = 8;
+/// The maximum number of background messages from one member to another per heartbeat interval, on
+/// average. It leaves room for further periodic messages, so that adding one changes no checker.
+const MAX_BACKGROUND_MESSAGES: u64 = 3;
 
 /// Checks that a run without faults has no unnecessary elections or messages, and that its clients
 /// get responses.
@@ -35,6 +38,8 @@ pub(crate) struct Calm {
     said: TrafficCounts,
     /// The number of messages for early commit, which have a budget of their own.
     early_messages: u64,
+    /// The number of messages that are neither Raft's nor forwarded writes, such as probes.
+    background_messages: u64,
     reads: u64,
     first_leader: Option<Term>,
     /// The candidates of each term, up to the term of the first leader.
@@ -55,8 +60,6 @@ struct TrafficCounts {
 struct WorkCounts {
     members: u64,
     heartbeats: u64,
-    /// The number of times that each follower's log has been matched against the leader's.
-    log_checks: u64,
     entries: u64,
     reads: u64,
     elections: u64,
@@ -71,12 +74,19 @@ impl Checker for Calm {
             {
                 self.early_messages += 1;
             }
-            Observation::Sent { message, .. } if !matches!(message, PeerMessage::Placement(_)) => {
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
                 self.said.messages += 1;
-                if let PeerMessage::Raft(envelope) = message {
-                    self.on_send(envelope);
-                }
+                self.on_send(envelope);
             }
+            Observation::Sent {
+                message:
+                    PeerMessage::Forward(_)
+                    | PeerMessage::ForwardRefused(_)
+                    | PeerMessage::ForwardProbe(_)
+                    | PeerMessage::ForwardMissing(_),
+                ..
+            } => self.said.messages += 1,
+            Observation::Sent { .. } => self.background_messages += 1,
             Observation::Raft { event: Event::BecameLeader { term, .. }, .. } => {
                 self.on_leader(*term);
             }
@@ -151,18 +161,22 @@ impl Calm {
                 "nothing went wrong, and there were {elections} elections and {transfers} transfers"
             )
         })?;
-        judge.require(Rule::Calm, unknown == 0 || is_deposed || self.has_snapshot, || {
-            format!("nothing went wrong, and {unknown} operations were not answered")
-        })?;
+        if is_deposed || self.has_snapshot {
+            judge.skip(Rule::Calm, "a split vote or a late start leaves outcomes unknown");
+        } else {
+            judge.require(Rule::Calm, unknown == 0, || {
+                format!("nothing went wrong, and {unknown} operations were not answered")
+            })?;
+        }
         let longest_log = members.iter().map(|member| member.node().log().last_index().0).max();
         let work = WorkCounts {
             members: plan.cluster.members as u64,
             heartbeats: now_us / plan.cluster.replica.raft.heartbeat_interval_us,
-            log_checks: now_us / plan.cluster.replica.acknowledged_us,
             entries: longest_log.unwrap_or(0),
             reads: self.reads,
             elections,
         };
+        check_background_budget(judge, self.background_messages, work)?;
         check_early_budget(judge, self.early_messages, work)?;
         check_budget(judge, self.said, work)
     }
@@ -179,7 +193,7 @@ fn has_leader(members: &[MemberView<'_>]) -> bool {
 /// Checks that the members of a run without faults have sent no more messages and entries (`said`)
 /// than `work` requires.
 fn check_budget(judge: &Judge, said: TrafficCounts, work: WorkCounts) -> CheckResult {
-    let WorkCounts { members, heartbeats, log_checks, entries, reads, elections } = work;
+    let WorkCounts { members, heartbeats, entries, reads, elections } = work;
     let followers = members - 1;
     // Each entry is sent once to each follower. Entries in flight during a transfer of leadership
     // are sent by both leaders, and once more if the second leader's arrived first.
@@ -192,15 +206,23 @@ fn check_budget(judge: &Judge, said: TrafficCounts, work: WorkCounts) -> CheckRe
     })?;
     // A heartbeat or a read round costs a message and its response. An entry costs an append, its
     // response and a commit notice. A follower forwards a client's request, and may get a response.
-    // An election has two rounds of voting: pre-votes and votes. A log check costs a request and
-    // its response, and the leader broadcasts the members' durable indexes as often.
-    let to_each = 2 * heartbeats + 3 * log_checks + 3 * entries + 2 * reads + 8 * elections;
+    // An election has two rounds of voting: pre-votes and votes.
+    let to_each = 2 * heartbeats + 3 * entries + 2 * reads + 8 * elections;
     let budget = followers * to_each + 2 * (entries + reads);
     judge.require(Rule::Calm, said.messages <= budget, || {
         format!(
             "nothing was lost, and {} messages were sent, where {budget} are enough: {work:?}",
             said.messages
         )
+    })
+}
+
+/// Checks that the number of background `messages` grows with the time, and not with the load.
+fn check_background_budget(judge: &Judge, messages: u64, work: WorkCounts) -> CheckResult {
+    let links = work.members * (work.members - 1);
+    let budget = MAX_BACKGROUND_MESSAGES * links * work.heartbeats;
+    judge.require(Rule::Calm, messages <= budget, || {
+        format!("{messages} background messages were sent, where {budget} are enough: {work:?}")
     })
 }
 
@@ -224,14 +246,7 @@ mod tests {
 
     #[test]
     fn traffic_over_the_message_budget_is_detected() {
-        let work = WorkCounts {
-            members: 3,
-            heartbeats: 10,
-            log_checks: 1,
-            entries: 5,
-            reads: 2,
-            elections: 1,
-        };
+        let work = WorkCounts { members: 3, heartbeats: 10, entries: 5, reads: 2, elections: 1 };
         check_budget(&Judge::default(), TrafficCounts { messages: 100, entries: 10 }, work)
             .unwrap();
         assert_eq!(

@@ -51,6 +51,8 @@ pub(crate) struct ChangeProvenance {
     /// The time at which each member last accepted a message from each peer, by receiver and
     /// sender.
     heard_us: BTreeMap<(NodeId, NodeId), u64>,
+    /// The time at which each member last finished handling its input.
+    settled_us: BTreeMap<NodeId, u64>,
     /// The `MemberInfo`, such as the name, that each member proposes for itself at every start.
     said: BTreeMap<NodeId, MemberInfo>,
 }
@@ -64,6 +66,9 @@ impl Checker for ChangeProvenance {
                 if let PeerMessage::ChangeMembers(asked) = message {
                     self.on_asked_member(member, &asked.change, asked.force);
                 }
+            }
+            Observation::Settled { member, .. } => {
+                self.settled_us.insert(member.id(), moment.at_us);
             }
             Observation::ChangeAsked { member, request, change, force } => {
                 self.pending.insert((member.id(), *request), ((*change).clone(), *force));
@@ -155,20 +160,24 @@ impl ChangeProvenance {
             // This entry completes a change, which was checked when it began.
             return Ok(());
         }
-        // The window is longer than an election timeout because a clock may be 5% slow. With
-        // batching it is unbounded: a message may have arrived before a pause of any length.
+        // The window is longer than an election timeout because a clock may be 5% slow.
         let timeout_us = moment.plan.cluster.replica.raft.election_timeout_us;
-        let is_prompt = moment.plan.cluster.max_batching_us == 0;
-        let recent_us = if is_prompt { timeout_us + timeout_us / 10 } else { moment.at_us };
+        let recent_us = timeout_us + timeout_us / 10;
+        // With batching, the leader may have decided at any time since its previous batch of input.
+        let decided_us = if moment.plan.cluster.max_batching_us == 0 {
+            moment.at_us
+        } else {
+            self.settled_us.get(&node.id()).copied().unwrap_or(0)
+        };
         let responds = |id: NodeId| {
             let heard_us = self.heard_us.get(&(node.id(), id));
-            heard_us.is_some_and(|heard_us| heard_us + recent_us >= moment.at_us)
+            heard_us.is_some_and(|heard_us| heard_us + recent_us >= decided_us)
         };
         let begun = Begun { leader: node.id(), term: node.current_term(), before, next };
         self.check_begun(judge, moment.plan.cluster.replica.max_learners, &begun, responds)?;
         // The last round of catching up took at most one election timeout, and no more time has
         // passed since.
-        self.check_caught_up(judge, &begun, moment.at_us, 2 * recent_us, |id, index| {
+        self.check_caught_up(judge, &begun, decided_us, 2 * recent_us, |id, index| {
             let entry = history.committed.id_at(index);
             if id == node.id() { log.matches(entry) } else { history.disks.log_of(id).holds(entry) }
         })
@@ -198,10 +207,12 @@ impl ChangeProvenance {
             )
         })?;
         // Information about a member does not affect the quorums.
-        let is_forced = fitting.any(|(_, force)| *force) || before.has_same_members(next);
+        if fitting.any(|(_, force)| *force) || before.has_same_members(next) {
+            return Ok(());
+        }
         let target = Configuration { old_voters: None, ..next.clone() };
         let is_reachable = can_decide(&target, |id| id == leader || responds(id));
-        judge.require(Rule::QuorumStaysReachable, is_forced || is_reachable, || {
+        judge.require(Rule::QuorumStaysReachable, is_reachable, || {
             format!(
                 "{leader} goes from {before} to {next} unforced, \
                  and no quorum of that has answered it"
@@ -213,9 +224,8 @@ impl ChangeProvenance {
     /// committed at least `lag_us` earlier. `has` returns whether a member holds the committed
     /// entry at an index.
     ///
-    /// The check is skipped if an operator proposed the whole configuration, since such a request
-    /// does not wait for learners. It is also skipped if the leader itself lacks the entry, since
-    /// that leader has been deposed.
+    /// The rule does not apply if an operator proposed the whole configuration, since such a request
+    /// does not wait for learners.
     fn check_caught_up(
         &self,
         judge: &Judge,
@@ -229,11 +239,16 @@ impl ChangeProvenance {
             matches!(wanted, Wanted::Exactly(_)) && wanted.makes(before, next)
         };
         let then = self.committed_at(now_us.saturating_sub(lag_us));
-        if self.asked_in(term).iter().any(is_chosen) || !has(leader, then) {
+        let voters = next.voters.iter().map(|(id, _)| id);
+        let promoted: Vec<NodeId> = voters.filter(|&id| !before.is_voter(id)).collect();
+        if promoted.is_empty() || self.asked_in(term).iter().any(is_chosen) {
             return Ok(());
         }
-        let mut promoted = next.voters.iter().map(|(id, _)| id).filter(|&id| !before.is_voter(id));
-        let behind = promoted.find(|&id| !has(id, then));
+        if !has(leader, then) {
+            judge.skip(Rule::NewVoterCaughtUp, "the leader has been deposed");
+            return Ok(());
+        }
+        let behind = promoted.into_iter().find(|&id| !has(id, then));
         judge.require(Rule::NewVoterCaughtUp, behind.is_none(), || {
             format!(
                 "{leader} makes {behind:?} a voter by {next}, which lacks {then}, long committed"

@@ -140,14 +140,19 @@ impl Asked {
                 self.change
             )
         })?;
-        judge.require(Rule::NoStaleChange, !(outcome.is_ok() && self.is_stale_noop), || {
-            format!("{id} says that it has done what was done long ago")
-        })?;
+        if self.is_stale_noop {
+            judge.require(Rule::NoStaleChange, outcome.is_err(), || {
+                format!("{id} says that it has done what was done long ago")
+            })?;
+        }
         let is_certain = match outcome {
             Err(ChangeFailure::Failed(failure)) => failure.is_certainly_not_executed(),
             Ok(_) | Err(ChangeFailure::Refused(_) | ChangeFailure::InvalidUrl(_)) => false,
         };
-        judge.require(Rule::DefiniteFailureIsDefinite, !(is_certain && self.is_sent), || {
+        if !is_certain {
+            return Ok(());
+        }
+        judge.require(Rule::DefiniteFailureIsDefinite, !self.is_sent, || {
             let change = &self.change;
             format!(
                 "{id} has asked for {change:?} and says that it is certainly not made: {outcome:?}"
@@ -190,6 +195,7 @@ fn check_true(
             check_done(judge, past, member.id(), *committed, applied, &holds(change))
         }
         Err(ChangeFailure::Refused(ChangeRefusal::PeerUrlExists)) if is_taken(past, change) => {
+            judge.pass(Rule::RefusalIsTrue);
             Ok(())
         }
         Err(ChangeFailure::Refused(why)) => check_refusal(
@@ -367,7 +373,7 @@ mod tests {
     }
 
     /// A voter that is only in the old half of a joint configuration is about to lose its vote, so
-    /// promoting it is not a no-op. Regression test for seed 1500004712.
+    /// promoting it is not a no-op.
     #[test]
     fn a_member_that_is_about_to_lose_its_vote_can_be_promoted() {
         let promote = MemberChange::Promote { id: node(2), votes: None, replaces: None };

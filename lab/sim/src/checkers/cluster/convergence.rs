@@ -19,19 +19,30 @@ impl Checker for Convergence {
         let judge = moment.judge;
         match observation {
             Observation::Workload(Activity::Stuck { goal, .. }) => {
-                let rule = match goal {
-                    Goal::Progress => Rule::Progress,
-                    Goal::Convergence => Rule::Convergence,
-                    Goal::Change => Rule::ChangeCompletes,
-                    Goal::NobodyWaits => Rule::WaitingEnds,
-                    Goal::LeaderMoves => Rule::LeaderMoves,
-                    Goal::LeaderStays => Rule::LeaderStays,
-                };
-                judge.require(rule, false, || observation.to_string())
+                judge.require(rule_of(*goal), false, || observation.to_string())
+            }
+            Observation::Workload(Activity::Reached { goal }) => {
+                judge.pass(rule_of(*goal));
+                Ok(())
+            }
+            Observation::Workload(Activity::Untested { goal, reason }) => {
+                judge.skip(rule_of(*goal), reason);
+                Ok(())
             }
             Observation::Workload(Activity::AtRest { members }) => check_equal(judge, members),
             _ => Ok(()),
         }
+    }
+}
+
+fn rule_of(goal: Goal) -> Rule {
+    match goal {
+        Goal::Progress => Rule::Progress,
+        Goal::Convergence => Rule::Convergence,
+        Goal::Change => Rule::ChangeCompletes,
+        Goal::NobodyWaits => Rule::WaitingEnds,
+        Goal::LeaderMoves => Rule::LeaderMoves,
+        Goal::LeaderStays => Rule::LeaderStays,
     }
 }
 

@@ -141,10 +141,13 @@ fn check_committed(
     judge.require(Rule::QuorumsIntersect, meets, || {
         format!("two quorums of {next} at {id} can decide apart")
     })?;
+    if !are_ids_used_once {
+        return Ok(());
+    }
     let was_member =
         |id: NodeId| history.iter().any(|(_, configuration)| configuration.is_member(id));
     let is_back = |id: NodeId| !newest.is_member(id) && was_member(id);
-    let back = next.members().find(|&id| are_ids_used_once && is_back(id));
+    let back = next.members().find(|&id| is_back(id));
     judge.require(Rule::MemberIdUnique, back.is_none(), || {
         format!("{back:?} has been a member before, and is one again at {id}")
     })
@@ -219,7 +222,10 @@ fn check_stepped_down(judge: &Judge, node: &Node) -> CheckResult {
     let is_done = node.role() == RoleKind::Leader
         && !configuration.is_joint()
         && log.configuration_index() <= log.commit_index();
-    judge.require(Rule::LeaderIsVoter, !is_done || configuration.is_voter(node.id()), || {
+    if !is_done {
+        return Ok(());
+    }
+    judge.require(Rule::LeaderIsVoter, configuration.is_voter(node.id()), || {
         format!("{} has committed {configuration}, and still leads", node.id())
     })
 }

@@ -3,10 +3,10 @@
 //! Other checkers cover the rest: replicas count in no quorum, are never promoted on request, and
 //! give their clients the guarantees of a voter.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tenure_kv::Replica;
-use tenure_raft::{Index, Learner, Node, NodeId, RoleKind, Term};
+use tenure_raft::{Configuration, Event, Index, Learner, Node, NodeId, RoleKind, Term};
 use tenure_replica::{LogJob, Options};
 
 use crate::checkers::checker::{Checker, Moment};
@@ -24,12 +24,22 @@ pub(crate) struct ReadReplicas {
     /// The index of the checkpoint with which each term's leader was first seen. The log before
     /// that checkpoint may be left over from an earlier start.
     first_checkpoints: BTreeMap<Term, Index>,
+    /// The members that were no read replicas in some configuration. An operator can make a replica
+    /// of one whose read is already queued.
+    converted: BTreeSet<NodeId>,
 }
 
 impl Checker for ReadReplicas {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         let judge = moment.judge;
+        match observation {
+            Observation::Started { member, .. } => self.note(member.node().configuration()),
+            Observation::Raft { event: Event::ConfigurationChanged { configuration }, .. } => {
+                self.note(configuration);
+            }
+            _ => {}
+        }
         let Observation::Settled { member, log_jobs, .. } = observation else { return Ok(()) };
         let node = member.node();
         if !node.configuration().learners.values().any(|&it| it == Learner::Stays) {
@@ -39,15 +49,32 @@ impl Checker for ReadReplicas {
         if node.role() != RoleKind::Leader {
             return Ok(());
         }
-        // The other operators can make a replica of a member whose read is already queued.
-        if moment.plan.cluster.faults.ask_any_member {
-            check_reads(judge, node, log_jobs)?;
-        }
+        self.check_reads(judge, node, log_jobs)?;
         self.check_log(judge, node, &moment.plan.cluster.replica)
     }
 }
 
 impl ReadReplicas {
+    fn note(&mut self, configuration: &Configuration) {
+        self.converted
+            .extend(configuration.members().filter(|&id| !configuration.is_read_replica(id)));
+    }
+
+    /// Checks that a leader has queued at most one read of its log for read replicas.
+    fn check_reads(&self, judge: &Judge, node: &Node, log_jobs: &VecDeque<LogJob>) -> CheckResult {
+        let is_replica =
+            |id| node.configuration().is_read_replica(id) && !self.converted.contains(&id);
+        let reads =
+            log_jobs.iter().filter(|job| matches!(job, LogJob::Read { to, .. } if is_replica(*to)));
+        let count = reads.count();
+        if count == 0 {
+            return Ok(());
+        }
+        judge.require(Rule::ReplicasReadInTurn, count == 1, || {
+            format!("the next write of {} waits for {count} reads for read replicas", node.id())
+        })
+    }
+
     /// Checks that a leader's log is compacted to `catch_up_bytes`, if only read replicas lag.
     fn check_log(&mut self, judge: &Judge, node: &Node, options: &Options) -> CheckResult {
         let covered = node.log().snapshot().last_included.index;
@@ -74,15 +101,5 @@ fn check_alarms(judge: &Judge, replica: &Replica) -> CheckResult {
     let short = replica.status().short;
     judge.require(Rule::ReplicaRaisesNoAlarm, !short.iter().any(is_other_replica), || {
         format!("{} reports that {short:?} of {} lack space", node.id(), node.configuration())
-    })
-}
-
-fn check_reads(judge: &Judge, node: &Node, log_jobs: &VecDeque<LogJob>) -> CheckResult {
-    let is_replica = |id| node.configuration().is_read_replica(id);
-    let reads =
-        log_jobs.iter().filter(|job| matches!(job, LogJob::Read { to, .. } if is_replica(*to)));
-    let count = reads.count();
-    judge.require(Rule::ReplicasReadInTurn, count <= 1, || {
-        format!("the next write of {} waits for {count} reads for read replicas", node.id())
     })
 }

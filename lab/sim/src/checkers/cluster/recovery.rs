@@ -2,12 +2,15 @@
 //! disk is not a valid cause: members tolerate it, and keep serving reads
 //! (`docs/internals/adr/0012-a-full-disk.md`).
 
+use std::collections::BTreeMap;
+
+use tenure_raft::NodeId;
 use tenure_replica::{CheckpointDone, RecoveryError};
 use tenure_wal::WalError;
 
 use crate::checkers::checker::{Checker, Moment};
 use crate::checkers::violation::CheckResult;
-use crate::observation::{MemberError, Observation};
+use crate::observation::{Fault, MemberError, Observation};
 use crate::rule::Rule;
 
 const EIO: i32 = 5;
@@ -19,6 +22,8 @@ const ENOSPC: i32 = 28;
 pub(crate) struct RecoveryChecker {
     /// Whether the simulator has flipped a bit in any member's read of a checkpoint in this run.
     has_misread: bool,
+    /// For each member, the number of injected disk errors that have not stopped it yet.
+    disk_errors: BTreeMap<NodeId, u64>,
 }
 
 impl Checker for RecoveryChecker {
@@ -31,13 +36,24 @@ impl Checker for RecoveryChecker {
                     format!("{member} stops without cause: {error}")
                 })?;
                 // An injected disk error may be ENOSPC even for a write into allocated space. That
-                // counts as a failed disk, not as a full one.
-                let may_be_a_fault = moment.plan.cluster.faults.disk_error_us.is_some();
-                judge.require(
-                    Rule::FullDiskIsBorne,
-                    may_be_a_fault || is_for_a_segment(error) || !has_reserve,
-                    || format!("{member} stops because its disk is full: {error}"),
-                )
+                // counts as a failed disk, not as a full one, and explains one stop.
+                let is_for_space = is_for_a_segment(error);
+                let errors = self.disk_errors.entry(*member).or_default();
+                if *errors > 0 && !is_for_space {
+                    *errors -= 1;
+                    return Ok(());
+                }
+                judge.require(Rule::FullDiskIsBorne, is_for_space || !has_reserve, || {
+                    format!("{member} stops because its disk is full: {error}")
+                })
+            }
+            Observation::Fault { member, fault: Fault::DiskFails { .. } } => {
+                *self.disk_errors.entry(*member).or_default() += 1;
+                Ok(())
+            }
+            Observation::Fault { fault: Fault::DiskHasSpace, .. } => {
+                judge.pass(Rule::FullDiskIsBorne);
+                Ok(())
             }
             Observation::CheckpointJobDone { member, done, is_misread, .. } => {
                 self.has_misread |= *is_misread;

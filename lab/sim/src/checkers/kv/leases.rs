@@ -154,8 +154,11 @@ impl Leases {
         // The renewal may have been sent before the grant.
         let was_there =
             held.granted_at_us.is_some_and(|granted_at_us| granted_at_us <= asked.at_us);
+        if !was_there {
+            return Ok(());
+        }
         let sure_until_us = held.sure_until_us.saturating_sub(self.jumped_us);
-        judge.require(Rule::LeaseNotEarly, !was_there || sure_until_us <= now_us, || {
+        judge.require(Rule::LeaseNotEarly, sure_until_us <= now_us, || {
             format!("lease {id} of {} s is gone, {} us early", held.ttl_s, sure_until_us - now_us)
         })
     }

@@ -375,6 +375,7 @@ impl Operations {
                 .flatten()
                 .all(|change| change.kv.load_with(StoredValue::read).is_ok());
         if !is_loaded {
+            judge.skip(Rule::AcknowledgedWritesPresent, "a value is unreadable");
             return Ok(());
         }
         let told = all.map(|response| view_of(&response));

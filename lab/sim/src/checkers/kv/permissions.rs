@@ -23,6 +23,9 @@ use crate::workload::{Action, Content, OperationId, Response};
 struct Decided {
     allowed: bool,
     refused: bool,
+    /// Whether the write is in a session. It may then also be refused because its caller does not own
+    /// the session, which the checker `operations` models.
+    has_session: bool,
 }
 
 /// Tracks the users and roles at each log index, and checks that each read or write is allowed or
@@ -83,11 +86,9 @@ impl Permissions {
         let is_allowed = users.allows(caller, content);
         if let Content::Operation(id, ..) = content {
             let decided = self.writes.entry(*id).or_default();
-            // A write in a session may also be refused because the caller does not own the session.
-            // The checker `operations` models that case, so a refusal is accepted here.
-            let has_session = matches!(content, Content::Operation(_, _, Some(_)));
+            decided.has_session |= matches!(content, Content::Operation(_, _, Some(_)));
             decided.allowed |= is_allowed;
-            decided.refused |= !is_allowed || has_session;
+            decided.refused |= !is_allowed;
         }
         if let Content::Command(command) = content
             && let Command::Users(command) = &**command
@@ -108,19 +109,25 @@ impl Permissions {
         action: Action,
         result: &Result<StoreResponse, Rejection>,
     ) -> CheckResult {
-        // A session's write that was refused for lack of space has no entry of its own: another
-        // command took its place.
-        let is_replaced = !self.writes.contains_key(&id);
-        let decided = self.writes.get(&id).copied().unwrap_or_default();
-        match result {
-            Err(Rejection::User(why)) => {
-                judge.require(Rule::Permissions, decided.refused || is_replaced, || {
-                    format!("{id} ({action:?}) is refused ({why}), and its user may do that")
-                })
+        let Some(&decided) = self.writes.get(&id) else {
+            // A write that was refused for lack of space has no entry of its own: another command
+            // took its place.
+            if *result != Err(Rejection::NoSpace) {
+                judge.skip(Rule::Permissions, "the write has no entry");
             }
+            return Ok(());
+        };
+        match result {
+            Err(Rejection::User(_)) if decided.has_session && !decided.refused => {
+                judge.skip(Rule::Permissions, "the session may be another user's");
+                Ok(())
+            }
+            Err(Rejection::User(why)) => judge.require(Rule::Permissions, decided.refused, || {
+                format!("{id} ({action:?}) is refused ({why}), and its user may do that")
+            }),
             // Nothing was executed, so the user's permissions do not matter.
             Err(Rejection::NoSpace) => Ok(()),
-            _ => judge.require(Rule::Permissions, decided.allowed || !decided.refused, || {
+            _ => judge.require(Rule::Permissions, decided.allowed, || {
                 format!("{id} ({action:?}) is answered {result:?}, and its user may not do that")
             }),
         }

@@ -45,8 +45,6 @@ pub(crate) struct Quota {
     members: BTreeMap<NodeId, Known>,
     /// Whether an entry that sets the quota is committed.
     is_set: bool,
-    /// The indexes of the unconditional puts that were committed after the quota was set.
-    puts: BTreeSet<u64>,
 }
 
 impl Checker for Quota {
@@ -59,18 +57,12 @@ impl Checker for Quota {
                 self.check_size(judge, member, &status, quota_bytes)?;
                 return self.on_settled(judge, member, &status);
             }
-            Observation::Workload(Activity::Committed { entry, content, .. }) => match content {
-                Content::Command(command) => {
-                    self.is_set |=
-                        matches!(**command, Command::Cluster(ClusterCommand::SetQuota(_)));
-                }
-                Content::Operation(_, Action::Put { .. } | Action::PutTwo { .. }, _)
-                    if self.is_set =>
-                {
-                    self.puts.insert(entry.index.0);
-                }
-                _ => {}
-            },
+            &Observation::Workload(Activity::Committed {
+                entry,
+                content,
+                state_bytes: Some(bytes),
+                ..
+            }) => return self.on_committed(judge, entry.index.0, content, bytes, quota_bytes),
             Observation::Workload(Activity::Accepted { member, operation, action })
                 if may_put(*action) =>
             {
@@ -119,16 +111,6 @@ impl Quota {
                 "at {index} the state of {id} has {bytes} bytes, and that of another member {known}"
             )
         })?;
-        if self.puts.contains(&index)
-            && let Some(&before) = self.sizes.get(&index.wrapping_sub(1))
-        {
-            judge.require(Rule::QuotaBoundsState, before <= quota_bytes || bytes == before, || {
-                format!(
-                    "at {index} a put takes the state of {id} from {before} to {bytes} bytes of \
-                     {quota_bytes}"
-                )
-            })?;
-        }
         let lacks_space = bytes > quota_bytes || member.replica.is_low_on_space();
         judge.require(Rule::QuotaIsAlike, status.short.contains(&id) == lacks_space, || {
             format!(
@@ -136,6 +118,38 @@ impl Quota {
                 status.short
             )
         })
+    }
+
+    /// Records the size of the state after the entry at `index`, and checks that no unconditional put
+    /// changes a state that exceeds the quota.
+    fn on_committed(
+        &mut self,
+        judge: &Judge,
+        index: u64,
+        content: &Content,
+        bytes: u64,
+        quota_bytes: u64,
+    ) -> CheckResult {
+        self.sizes.insert(index, bytes);
+        match content {
+            Content::Command(command) => {
+                self.is_set |= matches!(**command, Command::Cluster(ClusterCommand::SetQuota(_)));
+                Ok(())
+            }
+            Content::Operation(_, Action::Put { .. } | Action::PutTwo { .. }, _) if self.is_set => {
+                let before = self.sizes[&(index - 1)];
+                judge.require(
+                    Rule::QuotaBoundsState,
+                    before <= quota_bytes || bytes == before,
+                    || {
+                        format!(
+                            "the put at {index} takes {before} bytes to {bytes}, of {quota_bytes}"
+                        )
+                    },
+                )
+            }
+            _ => Ok(()),
+        }
     }
 
     fn on_settled(
@@ -156,7 +170,10 @@ impl Quota {
         let stayed_full = is_full && !is_quorum(configuration, Quorum::Commit, was_free);
         known.is_full = is_full;
         known.short.clone_from(&status.short);
-        judge.require(Rule::PutsNeedSpace, !stayed_full || taken.is_empty(), || {
+        if !stayed_full {
+            return Ok(());
+        }
+        judge.require(Rule::PutsNeedSpace, taken.is_empty(), || {
             format!(
                 "{} takes {taken:?}, and knows that {:?} have no space",
                 member.id(),

@@ -4,6 +4,8 @@
 //! The store itself asserts that the event loop never reads from a disk. The checks of state hashes
 //! and of responses show that thresholds, caches and failed reads change no result.
 
+use std::collections::BTreeMap;
+
 use tenure_kv::{Kv, KvReplica};
 use tenure_raft::NodeId;
 use tenure_replica::CheckpointDone;
@@ -20,13 +22,28 @@ use crate::rule::Rule;
 /// unless the simulation damages that member's files. The total size of the values not yet saved to
 /// files must stay within its bound.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Values;
+pub(crate) struct Values {
+    /// The members whose unsaved values may exceed the bound, because a checkpoint has failed.
+    backlogs: BTreeMap<NodeId, Backlog>,
+}
+
+/// The state of a member's unsaved values after a failed checkpoint.
+#[derive(Clone, Copy, Debug)]
+enum Backlog {
+    /// No checkpoint has succeeded since. Apply does not wait for the retry (ADR 12).
+    Growing,
+    /// A checkpoint has succeeded, and the member has to switch to its files.
+    Draining,
+}
 
 impl Checker for Values {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         let judge = moment.judge;
         let plan = moment.plan;
+        if let Observation::CheckpointJobDone { member, done, .. } = observation {
+            self.on_checkpoint(*member, done);
+        }
         match observation {
             _ if !plan.has_value_files => Ok(()),
             Observation::Started { member, .. } => {
@@ -49,39 +66,67 @@ impl Checker for Values {
                 })
             }
             Observation::Settled { member, .. } => {
-                check_bounded(judge, plan, member.id(), member.replica.store())
+                self.check_bounded(judge, plan, member.id(), member.replica.store())
             }
             _ => Ok(()),
         }
     }
 }
 
+impl Values {
+    fn on_checkpoint(&mut self, member: NodeId, done: &CheckpointDone) {
+        match (done, self.backlogs.get_mut(&member)) {
+            (CheckpointDone::NotTaken { .. }, _) => {
+                self.backlogs.insert(member, Backlog::Growing);
+            }
+            (CheckpointDone::Taken { .. }, Some(backlog)) => *backlog = Backlog::Draining,
+            _ => {}
+        }
+    }
+
+    /// Checks the size of a member's unsaved values, unless it cannot save them.
+    fn check_bounded(
+        &mut self,
+        judge: &Judge,
+        plan: &Plan,
+        member: NodeId,
+        store: &Store,
+    ) -> CheckResult {
+        // The last entry may cross the bound. It has up to two values, and may copy a third.
+        let entry_bytes = 3 * plan.clients.value_bytes;
+        let bytes = store.values().unsaved_bytes();
+        let bound = 3 * plan.cluster.replica.max_unsaved_bytes + entry_bytes as u64;
+        match self.backlogs.get(&member) {
+            Some(Backlog::Draining) if bytes <= bound => drop(self.backlogs.remove(&member)),
+            Some(Backlog::Growing | Backlog::Draining) => return Ok(()),
+            None => {}
+        }
+        judge.require(Rule::UnsavedValuesAreBounded, bytes <= bound, || {
+            format!("{member} has {bytes} bytes of unsaved values, of {bound} that it may")
+        })
+    }
+}
+
+/// Whether the simulation damages the files of `member`, which may then lack values for a while.
 fn is_damaged(plan: &Plan, member: NodeId) -> bool {
     plan.cluster.faults.bad_sectors_ppm > 0 && member.as_u64() == 1
 }
 
 fn check_kept(judge: &Judge, plan: &Plan, member: NodeId, store: &Store) -> CheckResult {
+    if is_damaged(plan, member) {
+        return Ok(());
+    }
     let stored = store.puts().filter(|(_, value)| value.bytes().is_none());
-    let mut errors = stored
+    let errors = stored
         .filter_map(|(revision, value)| store.values().get(value.reference(revision)).read().err());
-    // An injected disk error may have hit when the file was opened.
     let is_planned =
         |error: &ValueError| error.errno.is_some() || error.kind == std::io::ErrorKind::Other;
-    let error = errors.find(|error| !is_planned(error));
-    judge.require(Rule::EveryRecordHasItsValue, error.is_none() || is_damaged(plan, member), || {
-        format!("{member} cannot read a value: {error:?}")
-    })
-}
-
-fn check_bounded(judge: &Judge, plan: &Plan, member: NodeId, store: &Store) -> CheckResult {
-    let can_save = plan.cluster.faults.full_disk_us.is_none()
-        && plan.cluster.faults.disk_error_us.is_none()
-        && !is_damaged(plan, member);
-    // The last entry may cross the bound. It has up to two values, and may copy a third.
-    let entry_bytes = 3 * plan.clients.value_bytes;
-    let bytes = store.values().unsaved_bytes();
-    let bound = 3 * plan.cluster.replica.max_unsaved_bytes + entry_bytes as u64;
-    judge.require(Rule::UnsavedValuesAreBounded, !can_save || bytes <= bound, || {
-        format!("{member} has {bytes} bytes of unsaved values, of {bound} that it may")
+    let (planned, unplanned): (Vec<_>, Vec<_>) = errors.partition(is_planned);
+    if unplanned.is_empty() && !planned.is_empty() {
+        judge.skip(Rule::EveryRecordHasItsValue, "an injected error has hit a value file");
+        return Ok(());
+    }
+    judge.require(Rule::EveryRecordHasItsValue, unplanned.is_empty(), || {
+        format!("{member} cannot read a value: {:?}", unplanned[0])
     })
 }

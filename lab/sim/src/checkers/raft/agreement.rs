@@ -21,7 +21,7 @@ use tenure_raft::{
     AppendReply, EntryId, Envelope, HardState, Index, Message, Node, NodeId, RoleKind, Term,
 };
 use tenure_replica::PeerMessage;
-use tenure_sim_cluster::history::Disks;
+use tenure_sim_cluster::history::{Committed, Disks};
 
 use crate::checkers::checker::{Checker, Moment};
 use crate::checkers::judge::Judge;
@@ -131,7 +131,7 @@ impl Checker for Agreement {
                 self.on_send(judge, envelope)
             }
             Observation::Settled { member, .. } => {
-                check_known(judge, member.node(), &moment.history.disks)
+                check_known(judge, member.node(), &moment.history.disks, &moment.history.committed)
             }
             Observation::Started { member, .. } => {
                 self.on_started(member.id());
@@ -167,18 +167,24 @@ impl Before {
 }
 
 /// Checks that the entry at each of a leader's match indexes is on that follower's disk.
-fn check_known(judge: &Judge, node: &Node, disks: &Disks) -> CheckResult {
+fn check_known(judge: &Judge, node: &Node, disks: &Disks, committed: &Committed) -> CheckResult {
     let log = node.log();
     for (follower, index) in node.match_indexes() {
         if index.0 == 0 {
             continue;
         }
-        let Some(term) = log.term_at(index) else { continue };
-        let entry = EntryId { index, term };
         // The leader of a later term may have made the follower truncate its log.
         let disk = disks.log_of(follower);
-        let follows = disk.hard_state().current_term == node.current_term();
-        judge.require(Rule::MatchIndexIsDurable, !follows || disk.holds(entry), || {
+        if disk.hard_state().current_term > node.current_term() {
+            continue;
+        }
+        // An entry that the leader has compacted is committed.
+        let Some(term) = log.term_at(index).or_else(|| committed.term_at(index)) else {
+            judge.skip(Rule::MatchIndexIsDurable, "the entry is in no log");
+            continue;
+        };
+        let entry = EntryId { index, term };
+        judge.require(Rule::MatchIndexIsDurable, disk.holds(entry), || {
             format!("{} counts {entry} on {follower}, on whose disk it is not", node.id())
         })?;
     }
@@ -240,11 +246,11 @@ impl Agreement {
         } else {
             Term(before.hard_state.current_term.0 + UNKNOWN_PEERS_STEP)
         };
-        judge.require(
-            Rule::LaterTermAdopted,
-            may_be_unheard || node.current_term() >= term.min(most),
-            || format!("{} hears of term {term}, and stays in {}", node.id(), node.current_term()),
-        )?;
+        if term > before.hard_state.current_term && !may_be_unheard {
+            judge.require(Rule::LaterTermAdopted, node.current_term() >= term.min(most), || {
+                format!("{} hears of term {term}, and stays in {}", node.id(), node.current_term())
+            })?;
+        }
         if term < before.hard_state.current_term {
             judge.require(Rule::StaleTermIgnored, before.is_as_before(node), || {
                 format!(
@@ -259,8 +265,10 @@ impl Agreement {
             .shown
             .get(&(node.id(), node.current_term()))
             .map_or(Index(0), |shown| shown.through);
-        let is_news = commit > before.commit_index && node.role() != RoleKind::Leader;
-        judge.require(Rule::OnlyVerifiedEntries, !is_news || commit <= through, || {
+        if commit <= before.commit_index || node.role() == RoleKind::Leader {
+            return Ok(());
+        }
+        judge.require(Rule::OnlyVerifiedEntries, commit <= through, || {
             format!(
                 "{} commits up to {commit}, and the leader has shown it the log up to {through}",
                 node.id()
@@ -452,7 +460,7 @@ mod tests {
             &LogJob::Write { hard_state, entries: Vec::new(), commit_index: Index(0), token },
         );
         disks.finish(member(1));
-        check_known(&Judge::default(), &node, &disks).unwrap();
+        check_known(&Judge::default(), &node, &disks, &Committed::default()).unwrap();
         step(
             &mut node,
             1,
@@ -460,7 +468,9 @@ mod tests {
             Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(2) }),
         );
         assert_eq!(
-            check_known(&Judge::default(), &node, &disks).unwrap_err().checker,
+            check_known(&Judge::default(), &node, &disks, &Committed::default())
+                .unwrap_err()
+                .checker,
             Rule::MatchIndexIsDurable.name()
         );
     }

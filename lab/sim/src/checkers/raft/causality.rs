@@ -162,14 +162,19 @@ impl Causality {
                         | Message::ProvisionalReadIndex { .. }
                         | Message::TermCheckReply { .. }
                 );
-                (heard < term_began || is_read && heard < started) && changes_node(member, envelope)
+                if heard >= term_began && (!is_read || heard >= started) {
+                    return Ok(());
+                }
+                changes_node(member, envelope)
             }
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardMissing(_)
-            | PeerMessage::MembersChanged(_) => {
-                heard < started && causes_jobs(member, from, message)
+            | PeerMessage::MembersChanged(_)
+                if heard < started =>
+            {
+                causes_jobs(member, from, message)
             }
-            _ => false,
+            _ => return Ok(()),
         };
         judge.require(Rule::StaleReplyIgnored, !has_effect, || {
             format!(

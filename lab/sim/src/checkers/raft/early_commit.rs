@@ -20,6 +20,7 @@ use crate::rule::Rule;
 pub(crate) struct EarlyCommits {
     /// The highest index in each member's `DurableNotice` messages of each term.
     announced: BTreeMap<(NodeId, Term), Index>,
+    leaders: BTreeMap<Term, NodeId>,
 }
 
 impl Checker for EarlyCommits {
@@ -36,6 +37,10 @@ impl Checker for EarlyCommits {
                 }
                 Ok(())
             }
+            Observation::Raft { member, event: Event::BecameLeader { term, .. } } => {
+                self.leaders.insert(*term, member.id());
+                Ok(())
+            }
             Observation::Raft { member, event: Event::CommitAdvanced { commit } }
                 if committed.is_news(*commit) =>
             {
@@ -50,7 +55,14 @@ impl EarlyCommits {
     /// Checks `node`, which is the first to commit the entries after `known`, up to `commit`.
     fn check(&self, judge: &Judge, node: &Node, known: Index, commit: EntryId) -> CheckResult {
         let id = node.id();
-        let Some(leader) = node.leader_id().filter(|&leader| leader != id) else { return Ok(()) };
+        // A leader may have stepped down since it committed the entry.
+        if node.leader_id() == Some(id) || self.leaders.get(&commit.term) == Some(&id) {
+            return Ok(());
+        }
+        let Some(leader) = node.leader_id() else {
+            judge.skip(Rule::EarlyCommitAnnounced, "the follower has lost its leader since");
+            return Ok(());
+        };
         let term = node.current_term();
         let announced = self.announced.get(&(leader, term)).copied().unwrap_or_default();
         judge.require(

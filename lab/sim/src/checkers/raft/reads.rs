@@ -87,7 +87,10 @@ impl Reads {
                 })?;
                 // The request stays in the map, since it may be duplicated and get a second
                 // response.
-                let (asked, _) = self.asked.get(&(envelope.to, read)).copied().unwrap_or_default();
+                let Some(&(asked, _)) = self.asked.get(&(envelope.to, read)) else {
+                    judge.skip(Rule::ReadSeesCommitted, "no member has sent the request");
+                    return Ok(());
+                };
                 judge.require(Rule::ReadSeesCommitted, index >= asked, || {
                     format!(
                         "{asked} was committed when {} asked, and it is told: {envelope}",

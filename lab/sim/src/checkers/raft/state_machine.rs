@@ -79,7 +79,10 @@ impl Checker for StateMachines {
                 replica,
                 ..
             } => {
-                let Some(kv) = replica.checkpointed_machine() else { return Ok(()) };
+                let Some(kv) = replica.checkpointed_machine() else {
+                    judge.skip(Rule::StateMachineSafety, "a worker has the installed state");
+                    return Ok(());
+                };
                 self.on_state(judge, *member, last_included.index.0, kv.store().state_hash())
             }
             _ => Ok(()),

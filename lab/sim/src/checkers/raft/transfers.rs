@@ -1,7 +1,9 @@
 //! Checks transfers of leadership (thesis §3.10): on a requested transfer, TimeoutNow is sent only
 //! to a member that has the leader's whole log.
 
-use tenure_raft::{Envelope, Message, Node, NodeId, RoleKind};
+use std::collections::BTreeMap;
+
+use tenure_raft::{EntryId, Envelope, Message, Node, NodeId, RoleKind};
 use tenure_replica::PeerMessage;
 use tenure_sim_cluster::history::Disks;
 
@@ -13,35 +15,56 @@ use crate::rule::Rule;
 
 /// Checks that the target of a leadership transfer has the leader's whole log.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Transfers;
+pub(crate) struct Transfers {
+    /// The last entry of each member when it last finished handling its input.
+    settled: BTreeMap<NodeId, EntryId>,
+}
 
 impl Checker for Transfers {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
-        let Observation::Sent { member, to, message: PeerMessage::Raft(envelope), .. } =
-            observation
-        else {
-            return Ok(());
-        };
-        let Envelope { message: Message::TimeoutNow, .. } = envelope else { return Ok(()) };
-        // A leader that steps down (it was removed, or its disk stalls) does not wait for its
-        // successor to catch up. And if events are handled in batches, an entry may have been
-        // appended since.
-        if member.node().role() != RoleKind::Leader || moment.plan.cluster.max_batching_us > 0 {
-            return Ok(());
+        match observation {
+            Observation::Settled { member, .. } => {
+                self.settled.insert(member.id(), member.node().log().last());
+                Ok(())
+            }
+            // A leader that steps down (it was removed, or its disk stalls) does not wait for its
+            // successor to catch up.
+            Observation::Sent {
+                member,
+                to,
+                message: PeerMessage::Raft(Envelope { message: Message::TimeoutNow, .. }),
+                ..
+            } if member.node().role() == RoleKind::Leader => {
+                let log = member.node().log();
+                // In a batch of input, the leader may have appended entries after its decision, but
+                // it had at least those from before the batch.
+                let settled = self.settled.get(&member.id()).copied();
+                let last = match settled {
+                    _ if moment.plan.cluster.max_batching_us == 0 => log.last(),
+                    Some(settled) if log.matches(settled) => settled,
+                    Some(_) | None => {
+                        let reason = "the leader was elected in the same batch of input";
+                        moment.judge.skip(Rule::TransferTargetUpToDate, reason);
+                        return Ok(());
+                    }
+                };
+                check(moment.judge, &moment.history.disks, member.node(), last, *to)
+            }
+            _ => Ok(()),
         }
-        check(moment.judge, &moment.history.disks, member.node(), *to)
     }
 }
 
-/// Checks that the whole log of the leader `from` is on the disk of `to`, to which it sends
+/// Checks that `last`, the last entry of the leader `from`, is on the disk of `to`, to which it sends
 /// TimeoutNow. A target in a later term is exempt: it may have truncated its log, and ignores the
 /// message.
-fn check(judge: &Judge, disks: &Disks, from: &Node, to: NodeId) -> CheckResult {
-    let last = from.log().last();
+fn check(judge: &Judge, disks: &Disks, from: &Node, last: EntryId, to: NodeId) -> CheckResult {
     let disk = disks.log_of(to);
-    let is_over = disk.hard_state().current_term > from.current_term();
-    judge.require(Rule::TransferTargetUpToDate, is_over || disk.holds(last), || {
+    if disk.hard_state().current_term > from.current_term() {
+        return Ok(());
+    }
+    judge.require(Rule::TransferTargetUpToDate, disk.holds(last), || {
         format!("{} tells {to} to take over, but {to} lacks {last}", from.id())
     })
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use tenure_raft::{EntryId, Index, Node, NodeId, Term};
 use tenure_sim_cluster::CheckpointTask;
-use tenure_sim_cluster::history::{Change, DurableLog};
+use tenure_sim_cluster::history::{DurableLog, History};
 
 use crate::checkers::checker::{Checker, Moment};
 use crate::checkers::judge::Judge;
@@ -35,26 +35,16 @@ impl Checker for Truncation {
         let history = moment.history;
         match observation {
             Observation::LogJobDone { member } => {
+                let Some(change) = history.disks.in_flight(*member) else { return Ok(()) };
                 let disk = history.disks.log_of(*member);
-                let term = disk.hard_state().current_term;
-                match history.disks.in_flight(*member) {
-                    Some(change) if history.leaders.knows(term) => {
-                        check_change(judge, *member, disk, change, |index| {
-                            history.in_leaders_log(term, index)
-                        })
-                    }
-                    Some(_) | None => Ok(()),
-                }
+                let term = change.hard_state(disk.hard_state()).current_term;
+                check(judge, *member, disk, term, history, |id| change.keeps(id))
             }
             Observation::Started { member, recovered, .. } => {
                 let before = history.disks.log_of(member.id());
                 let after = DurableLog::from_recovered(recovered);
-                let term = before.hard_state().current_term;
-                if !history.leaders.knows(term) || after.hard_state().current_term != term {
-                    return Ok(());
-                }
-                let agreed = last_agreed(before, |index| history.in_leaders_log(term, index));
-                check(judge, member.id(), term, agreed, |id| after.holds(id))
+                let term = after.hard_state().current_term;
+                check(judge, member.id(), before, term, history, |id| after.holds(id))
             }
             Observation::CheckpointJobBegun {
                 member,
@@ -93,21 +83,53 @@ fn check_needed(judge: &Judge, node: &Node, last_included: EntryId) -> CheckResu
     )
 }
 
-/// Checks that `change` removes only conflicting entries from `disk`, a member's durable log.
-/// `in_leaders_log` returns the term at an index in the log of the current term's leader.
-fn check_change(
+/// The logs of the leaders of a run.
+trait LeaderLogs {
+    /// The terms after `term` that have had a leader, in ascending order.
+    fn terms_after(&self, term: Term) -> impl Iterator<Item = Term>;
+    /// The term of the entry at `index` in the log of the leader of `term`.
+    fn term_at(&self, term: Term, index: Index) -> Option<Term>;
+}
+
+impl LeaderLogs for History {
+    fn terms_after(&self, term: Term) -> impl Iterator<Item = Term> {
+        self.leaders.after(term).map(|(term, _)| term)
+    }
+
+    fn term_at(&self, term: Term, index: Index) -> Option<Term> {
+        self.in_leaders_log(term, index)
+    }
+}
+
+/// Checks that a change of `disk`, a member's durable log, removes only conflicting entries.
+/// `is_kept` returns whether an entry remains, and `new_term` is the member's term afterwards.
+///
+/// One write may span several terms, so a conflict with the leader of any of them counts.
+fn check(
     judge: &Judge,
     member: NodeId,
     disk: &DurableLog,
-    change: &Change,
-    in_leaders_log: impl Fn(Index) -> Option<Term>,
+    new_term: Term,
+    leaders: &impl LeaderLogs,
+    is_kept: impl Fn(EntryId) -> bool,
 ) -> CheckResult {
-    let term = disk.hard_state().current_term;
     // Most changes only append.
-    if change.keeps(disk.last()) || change.hard_state(disk.hard_state()).current_term != term {
+    if is_kept(disk.last()) {
         return Ok(());
     }
-    check(judge, member, term, last_agreed(disk, in_leaders_log), |id| change.keeps(id))
+    let earlier_term = Term(disk.hard_state().current_term.0.saturating_sub(1));
+    let terms = leaders.terms_after(earlier_term).take_while(|&term| term <= new_term);
+    let agreed: Vec<Option<EntryId>> =
+        terms.map(|term| last_agreed(disk, |index| leaders.term_at(term, index))).collect();
+    if agreed.is_empty() {
+        judge.skip(Rule::TruncateOnlyOnConflict, "the member's term has had no leader");
+        return Ok(());
+    }
+    let has_conflict = agreed.iter().any(|agreed| agreed.is_none_or(&is_kept));
+    judge.require(Rule::TruncateOnlyOnConflict, has_conflict, || {
+        let lost = agreed.into_iter().flatten().min().unwrap_or_default();
+        format!("{member} has removed {lost} in term {new_term}, although its leader has it")
+    })
 }
 
 /// The last entry in which a log agrees with the leader's.
@@ -118,21 +140,6 @@ fn last_agreed(
     let held = (disk.start().index.0 + 1..=disk.last().index.0).rev().map(Index);
     let mut held = held.filter_map(|index| disk.term_at(index).map(|term| EntryId { index, term }));
     held.find(|id| in_leaders_log(id.index) == Some(id.term))
-}
-
-fn check(
-    judge: &Judge,
-    member: NodeId,
-    term: Term,
-    agreed: Option<EntryId>,
-    is_kept: impl Fn(EntryId) -> bool,
-) -> CheckResult {
-    judge.require(Rule::TruncateOnlyOnConflict, agreed.is_none_or(is_kept), || {
-        let agreed = agreed.unwrap_or_default();
-        format!(
-            "{member} and the leader of term {term} both had {agreed}, and {member} has it no more"
-        )
-    })
 }
 
 #[cfg(test)]
@@ -170,11 +177,25 @@ mod tests {
         let mut disks = Disks::default();
         disks.begin(member, &write(3, &[id(1, 1), id(2, 2), id(3, 2), id(4, 2)]));
         disks.finish(member);
-        let leaders =
-            |index: Index| Some(Term([0, 1, 2].get(index.0 as usize).copied().unwrap_or(3)));
         disks.begin(member, job);
         let change = disks.in_flight(member).unwrap();
-        check_change(&Judge::default(), member, disks.log_of(member), change, leaders).is_ok()
+        let disk = disks.log_of(member);
+        let term = change.hard_state(disk.hard_state()).current_term;
+        check(&Judge::default(), member, disk, term, &TwoLeaders, |id| change.keeps(id)).is_ok()
+    }
+
+    /// The leader of term 3 has 1@1 and 2@2 before its own entries, and that of term 4 has 1@1.
+    struct TwoLeaders;
+
+    impl LeaderLogs for TwoLeaders {
+        fn terms_after(&self, term: Term) -> impl Iterator<Item = Term> {
+            [Term(3), Term(4)].into_iter().filter(move |&later| later > term)
+        }
+
+        fn term_at(&self, term: Term, index: Index) -> Option<Term> {
+            let inherited = if term == Term(3) { 2 } else { 1 };
+            Some(if index.0 <= inherited { Term(index.0) } else { term })
+        }
     }
 
     #[test]
@@ -202,7 +223,8 @@ mod tests {
     fn truncating_entries_that_the_leader_has_is_detected() {
         assert!(may(&write(3, &[id(3, 3)])));
         assert!(!may(&write(3, &[id(2, 3)])) && !may(&write(3, &[id(1, 1)])));
-        assert!(may(&write(4, &[id(2, 3)])), "another term, another leader");
+        assert!(may(&write(4, &[id(2, 4)])), "another term, another leader");
+        assert!(!may(&write(4, &[id(1, 4)])), "both leaders have 1@1");
         assert!(
             may(&LogJob::Reset { start: id(5, 3) }) && !may(&LogJob::Reset { start: id(1, 1) })
         );

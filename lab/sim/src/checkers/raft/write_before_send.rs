@@ -70,12 +70,13 @@ fn check(
     judge.require(Rule::WriteBeforeSend, disk.last().index >= acknowledged, || {
         format!("on disk is the log to {}, and it sends {envelope}", disk.last())
     })?;
-    let there = in_leaders_log(acknowledged);
-    let here = disk.term_at(acknowledged);
-    let agrees = there.is_none() || here.is_none() || here == there;
-    judge.require(Rule::WriteBeforeSend, agrees, || {
-        let here = here.unwrap_or_default();
-        let there = there.unwrap_or_default();
+    let Some(there) = in_leaders_log(acknowledged) else {
+        judge.skip(Rule::WriteBeforeSend, "the leader's entry is unknown");
+        return Ok(());
+    };
+    // An entry that the follower has compacted is committed, and therefore equals the leader's.
+    let here = disk.term_at(acknowledged).unwrap_or(there);
+    judge.require(Rule::WriteBeforeSend, here == there, || {
         format!(
             "on disk is {acknowledged}@{here}, the leader has {acknowledged}@{there}, \
              and it sends {envelope}"

@@ -63,8 +63,8 @@ pub(crate) struct Connections {
     /// The time until which each session must not expire, by session id.
     sure_until_us: BTreeMap<i64, u64>,
     expired_us: BTreeMap<i64, u64>,
-    /// The time of the last forward jump of any member's clock.
-    jumped_us: Option<u64>,
+    /// The time and the size of each forward jump of any member's clock, in microseconds.
+    jumps: Vec<(u64, u64)>,
 }
 
 impl Checker for Connections {
@@ -74,7 +74,7 @@ impl Checker for Connections {
             &Observation::Workload(Activity::ZooKeeper { client, connection, traffic, .. }) => {
                 return self.on_traffic(moment, client, connection, traffic);
             }
-            Observation::Workload(Activity::Committed { entry, time, caller, content }) => {
+            Observation::Workload(Activity::Committed { entry, time, caller, content, .. }) => {
                 match content {
                     Content::Nothing | Content::Configuration(_) => {
                         self.model.on_no_op(entry.term.0, time.0);
@@ -99,8 +99,11 @@ impl Checker for Connections {
                     format!("at {index} {} has zxid {zxid}, not {expected}", member.id())
                 });
             }
-            Observation::Fault { fault: Fault::ClockChanged { jump_us: 1.., .. }, .. } => {
-                self.jumped_us = Some(moment.at_us);
+            Observation::Fault {
+                fault: Fault::ClockChanged { jump_us: jump_us @ 1.., .. },
+                ..
+            } => {
+                self.jumps.push((moment.at_us, *jump_us));
             }
             _ => {}
         }
@@ -164,17 +167,18 @@ impl Connections {
     }
 
     fn check_not_early(&self, judge: &Judge, session: i64) -> CheckResult {
-        /// The time after a clock jump during which sessions may expire early. It exceeds every
-        /// session timeout.
+        /// The time after a clock jump during which a session may expire that much earlier. It
+        /// exceeds every session timeout.
         const WINDOW_US: u64 = 30_000_000;
         let (Some(&sure_us), Some(&at_us)) =
             (self.sure_until_us.get(&session), self.expired_us.get(&session))
         else {
             return Ok(());
         };
-        let has_jumped = self.jumped_us.is_some_and(|jumped_us| jumped_us + WINDOW_US > at_us);
-        judge.require(Rule::SessionNotEarly, has_jumped || sure_us <= at_us, || {
-            format!("session {session:x} expires {} us early", sure_us - at_us)
+        let recent = self.jumps.iter().filter(|(jumped_at_us, _)| jumped_at_us + WINDOW_US > at_us);
+        let jumped_us: u64 = recent.map(|(_, jump_us)| jump_us).sum();
+        judge.require(Rule::SessionNotEarly, sure_us <= at_us + jumped_us, || {
+            format!("session {session:x} expires {} us early", sure_us - at_us - jumped_us)
         })
     }
 
@@ -277,7 +281,8 @@ impl Connection {
                     .map(|(event, path)| (zxid, *event, path.clone())),
             );
         }
-        let transaction = model.at(zxid).expect("it is committed");
+        // Only a violation of the order, if that rule is off, shows an uncommitted zxid.
+        let Some(transaction) = model.at(zxid) else { return Ok(at_us) };
         let is_right = match &request {
             Request::Write(write) => {
                 *write == Write::Close || results_of(result) == transaction.results
@@ -291,9 +296,11 @@ impl Connection {
                 );
                 let is_fresh =
                     matches!(read, Read::Sync) || is_linearizable && !matches!(read, Read::Ping);
-                judge.require(Rule::SyncSeesAll, !is_fresh || zxid >= committed, || {
-                    format!("{}, and {committed} was committed before", what())
-                })?;
+                if is_fresh {
+                    judge.require(Rule::SyncSeesAll, zxid >= committed, || {
+                        format!("{}, and {committed} was committed before", what())
+                    })?;
+                }
                 is_result_of(read, result, &transaction.znodes)
             }
         };
