@@ -133,8 +133,11 @@ enum Phase {
     Waiting,
     /// Every member has to serve a write and a read from a new client, and then become idle.
     Probing,
-    /// All messages in flight have to arrive.
-    Quiet,
+    /// The members have to send all their queued messages.
+    Sending,
+    /// The messages that are in flight have to arrive, which they will by this simulated time. Later
+    /// messages do not count: the members send some periodically, so the network may never be idle.
+    Draining { until_us: u64 },
     /// All members have to follow one leader.
     Led,
     /// A membership change that was requested during a transfer of leadership has to complete.
@@ -371,7 +374,8 @@ impl Run {
             }
             // Duplicates of a former leader's messages may still be in flight, and would delay the
             // request that follows them.
-            Phase::Quiet => world.network.is_idle(world.now_us),
+            Phase::Sending => world.network.drained_at_us().is_some(),
+            Phase::Draining { until_us } => world.now_us >= until_us,
             Phase::Led => quiescence::agreed_leader(world).is_some(),
             // An earlier request may still remove the member.
             Phase::Changing => self.moved.is_none_or(|(id, before)| {
@@ -421,8 +425,12 @@ impl Run {
                 self.probes = healing::send_probes(&mut self.world, &members);
                 self.await_that(Phase::Probing, limit_us, machines);
             }
-            Phase::Probing => self.await_that(Phase::Quiet, limit_us, machines),
-            Phase::Quiet => self.await_that(Phase::Led, limit_us, machines),
+            Phase::Probing => self.await_that(Phase::Sending, limit_us, machines),
+            Phase::Sending => {
+                let until_us = self.world.network.drained_at_us().unwrap_or(0);
+                self.await_that(Phase::Draining { until_us }, limit_us, machines);
+            }
+            Phase::Draining { .. } => self.await_that(Phase::Led, limit_us, machines),
             Phase::Led => {
                 let before = self.world.changes_made();
                 self.moved = quiescence::move_follower(&mut self.world).map(|id| (id, before));

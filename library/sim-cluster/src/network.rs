@@ -102,8 +102,7 @@ pub struct Network {
     bottlenecks: Vec<Bottleneck>,
     /// The additional delay of the links of each machine, in microseconds.
     machine_delays_us: Vec<u64>,
-    /// The latest arrival time of any message. Latency probes never pause, so they count only
-    /// while the network injects long delays.
+    /// The latest arrival time of any message.
     last_arrival_us: u64,
 }
 
@@ -216,10 +215,7 @@ impl Network {
         } else {
             let detour_us = if is_relayed { self.plan.round_trip_us() / 2 } else { 0 };
             let at_us = self.arrival_us(way, left_us) + detour_us;
-            // A probe with a long delay holds up the messages behind it on an ordered link.
-            if !matches!(message, PeerMessage::Placement(_)) || self.plan.tail_ppm > 0 {
-                self.last_arrival_us = self.last_arrival_us.max(at_us);
-            }
+            self.last_arrival_us = self.last_arrival_us.max(at_us);
             let doubled = self.random.chance(self.plan.duplication_ppm);
             let again_at_us = doubled.then(|| at_us + delay_us(&self.plan, &mut self.random));
             Delivery::Arrives { at_us, again_at_us }
@@ -304,10 +300,11 @@ impl Network {
         self.links[link].iter_mut().flat_map(Link::empty).collect()
     }
 
-    /// Whether no message is queued or in flight, except for latency probes with ordinary delays.
-    pub fn is_idle(&self, now_us: u64) -> bool {
-        self.links.iter().flatten().all(|link| link.lane.is_empty())
-            && self.last_arrival_us <= now_us
+    /// Returns the time by which all messages that have been sent so far have arrived, in
+    /// microseconds, or `None` while some are still queued.
+    pub fn drained_at_us(&self) -> Option<u64> {
+        let are_sent = self.links.iter().flatten().all(|link| link.lane.is_empty());
+        are_sent.then_some(self.last_arrival_us)
     }
 
     fn wire_us(&self, message: &PeerMessage) -> u64 {
