@@ -18,13 +18,8 @@ from tests.harness.processes import ROOT, CommandFailed, output, run
 from tests.harness.sandbox import repeating
 from tests.harness.waiting import eventually
 
-
-def last_release():
-    """Returns the commit that the file `baseline` names, or else the last tag, if there is one."""
-    baseline = ROOT / "tests/upgrade/baseline"
-    if baseline.exists():
-        return baseline.read_text().split()[0]
-    return output("git", "describe", "--tags", "--abbrev=0", "HEAD~", check=False)
+# The commit of the last release.
+BASELINE = (ROOT / "tests/upgrade/baseline").read_text().strip()
 
 
 def test_upgrade_to_the_next_release(sandbox):
@@ -41,18 +36,18 @@ def test_upgrade_to_the_next_release(sandbox):
         eventually("the feature level rises", lambda: feature_levels(cluster) == {level + 1})
 
 
-if last_release():
-
-    def test_upgrade_from_the_last_release(sandbox):
-        """This build replaces the last release, one member at a time."""
-        old = [release_build(sandbox, last_release())]
-        new = [programs.tenure()]
-        with cluster_under_load(sandbox, old, new) as cluster:
-            upgrade_two_and_roll_back(cluster, old, new)
-            replace(cluster.members, new)
-            # Once all members are upgraded, a rollback is supported only between patch releases.
-            if minor_version(old) == minor_version(new):
-                replace(cluster.members, old)
+def test_upgrade_from_the_last_release(sandbox):
+    """This build replaces the last release, one member at a time."""
+    old = [release_build(sandbox, BASELINE)]
+    new = [programs.tenure()]
+    minor_releases = minor_version(new) - minor_version(old)
+    assert minor_releases in (0, 1), "the baseline must be of this or the previous minor release"
+    with cluster_under_load(sandbox, old, new) as cluster:
+        upgrade_two_and_roll_back(cluster, old, new)
+        replace(cluster.members, new)
+        # Once all members are upgraded, a rollback is supported only between patch releases.
+        if minor_releases == 0:
+            replace(cluster.members, old)
 
 
 def upgrade_two_and_roll_back(cluster, old, new):
@@ -161,7 +156,8 @@ def newest_protocol(member):
 
 
 def minor_version(tenure):
-    return re.search(r"Tenure Version: (\d+\.\d+)", output(*tenure, "--version"))[1]
+    """Returns the N of a binary's version 0.N.PATCH."""
+    return int(re.search(r"Tenure Version: 0\.(\d+)", output(*tenure, "--version"))[1])
 
 
 def debug_build():
