@@ -421,7 +421,7 @@ fn every_promised_behaviour_has_a_test_named_for_it() {
 }
 
 /// Every test in the module `overload`, and no other test, must have `#[ignore = "overload"]`,
-/// because `.ci/run` and `.ci/nightly` select the ignored end-to-end tests by their module.
+/// because `.ci/run` and `.ci/run-stage` select the ignored end-to-end tests by their module.
 #[test]
 fn overload_tests_are_ignored_and_no_others_for_that_reason() {
     for (file, source) in rust_files_below(&root().join("tenure/tests/end_to_end")) {
