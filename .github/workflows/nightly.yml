@@ -1,10 +1,20 @@
+# Runs the stages of a tier in parallel: see docs/internals/test-tiers.md.
 name: Nightly
 on:
   schedule:
-    - cron: 17 2 * * *
+    - cron: 17 2 * * 1-6
+    # The release tier, so that its stages do not break unnoticed between two releases.
+    - cron: 17 2 * * 0
   workflow_dispatch:
+    inputs:
+      tier:
+        description: The tier to run
+        type: choice
+        options: [nightly, release]
 permissions:
   contents: read
+env:
+  TIER: ${{ inputs.tier || (github.event.schedule == '17 2 * * 0' && 'release' || 'nightly') }}
 jobs:
   list:
     runs-on: ubuntu-24.04
@@ -13,7 +23,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - id: list
-        run: echo "stages=$(.ci/nightly --list | jq --raw-input 'split(" ")[0]' | jq --slurp --compact-output)" >>"$GITHUB_OUTPUT"
+        run: |
+          names=$(.ci/nightly --tier "$TIER" --names)
+          echo "stages=$(jq --raw-input . <<<"$names" | jq --slurp --compact-output)" >>"$GITHUB_OUTPUT"
   build:
     runs-on: ubuntu-24.04
     container: rust:1.95-bookworm
@@ -52,4 +64,4 @@ jobs:
           path: target/release
       # An artifact does not keep its permissions.
       - run: chmod +x target/release/tenure
-      - run: .ci/nightly ${{ matrix.stage }}
+      - run: .ci/nightly --tier "$TIER" ${{ matrix.stage }}

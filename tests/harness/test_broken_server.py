@@ -43,7 +43,7 @@ exec {tenure} "$@"
 
 def test_every_suite_is_covered():
     suites = {f"tests/{path.parent.name}" for path in ROOT.glob("tests/*/test_*.py")}
-    assert suites - CASES.keys() == WITHOUT_THE_BINARY | {"tests/harness"}
+    assert suites - CASES.keys() == WITHOUT_THE_BINARY | {"tests/ci", "tests/harness"}
 
 
 @pytest.mark.root
