@@ -18,10 +18,11 @@ const PRODUCTS: [&str; 3] = ["library", "server", "lab"];
 /// The name of the crate that builds the `tenure` executable.
 const BINARY: &str = "tenure";
 /// Crates that must always give the same result from the same inputs.
-const DETERMINISTIC: [&str; 15] = [
+const DETERMINISTIC: [&str; 16] = [
     "random",
     "verdicts",
     "raft",
+    "raft-driver",
     "raft-tester",
     "disk",
     "wal",
