@@ -3,17 +3,13 @@
 //! valid or invalid, and have any term and any index. They are interleaved with events of the
 //! server's disk, state machine and clock.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use proptest::prelude::*;
-use tenure_raft::{
-    Configuration, Effect, Entry, EntryId, Envelope, Index, Message, Node, Options, SnapshotChunk,
-    Term, Time, invariants,
-};
+use tenure_raft::{Configuration, Envelope, Event, Message, Node, NodeId, Options, Term, Time};
+use tenure_raft_driver::{Driver, Image, Job, NodeIo, Scheduler};
 
 use crate::arbitrary::{message, term};
-use crate::cluster::{Disk, Image, Write, n};
+use crate::cluster::n;
 
 /// A step of a random test: a message, a client request, or an event of the disk, state machine or
 /// clock.
@@ -80,10 +76,35 @@ struct Rig {
     node: Node,
     options: Options,
     now: Time,
-    disk: Disk,
-    applying: Option<Index>,
-    storing: VecDeque<EntryId>,
+    io: NodeIo,
     led: bool,
+}
+
+impl Scheduler for Rig {
+    fn now(&self) -> Time {
+        self.now
+    }
+
+    fn node_and_io(&mut self, _: NodeId) -> (&mut Node, &mut NodeIo) {
+        (&mut self.node, &mut self.io)
+    }
+
+    fn send(&mut self, envelope: Envelope) {
+        assert_eq!(envelope.from, n(1));
+        assert!(self.io.disk.hard_state.current_term >= envelope.term, "{envelope}");
+    }
+
+    fn schedule(&mut self, id: NodeId, job: Job) {
+        let waits_for_action =
+            matches!(job, Job::Write | Job::Apply | Job::StoreChunk | Job::Install);
+        if !waits_for_action {
+            self.complete(id, job);
+        }
+    }
+
+    fn on_event(&mut self, _: NodeId, event: Event) {
+        self.led |= matches!(event, Event::BecameLeader { .. });
+    }
 }
 
 impl Rig {
@@ -101,109 +122,38 @@ impl Rig {
             max_waiting_reads: 3,
             ..Options::default()
         };
-        let durable = Image::new(Configuration::from_voters((1..=3).map(n)));
-        let node = Node::new(n(1), options.clone(), 7, durable.restored(), Time(0));
-        let disk = Disk { durable, ..Disk::default() };
-        Rig {
-            node,
-            options,
-            now: Time(0),
-            disk,
-            applying: None,
-            storing: VecDeque::new(),
-            led: false,
-        }
+        let disk = Image::new(Configuration::from_voters((1..=3).map(n)));
+        let node = Node::new(n(1), options.clone(), 7, disk.restored(), Time(0));
+        Rig { node, options, now: Time(0), io: NodeIo::new(disk), led: false }
     }
 
     fn input(&mut self, input: impl FnOnce(&mut Node, Time)) {
-        let before = invariants::summary(&self.node);
-        input(&mut self.node, self.now);
-        invariants::check(&self.node);
-        invariants::check_step(&before, &self.node);
-        while let Some(effect) = self.node.poll_effect() {
-            invariants::check(&self.node);
-            self.carry_out(effect);
-        }
-        invariants::check_drained(&self.node);
+        Driver::input(self, n(1), input);
     }
 
-    fn carry_out(&mut self, effect: Effect) {
-        match effect {
-            Effect::Persist(write) => self.disk.in_flight.push_back(Write::Log(write)),
-            Effect::InstallSnapshot(snapshot) => {
-                self.disk
-                    .in_flight
-                    .push_back(Write::Install { snapshot: *snapshot, data: Bytes::new() });
-            }
-            Effect::Apply(entries) => self.applying = entries.last().map(|entry| entry.id.index),
-            Effect::LoadEntries { to, first, last, .. } => {
-                let wanted =
-                    (first.0..=last.0).map_while(|index| self.disk.durable.entry(Index(index)));
-                let entries: Vec<Entry> = wanted.take(2).cloned().collect();
-                self.node.on_entries_loaded(self.now, to, entries);
-            }
-            Effect::LoadSnapshotChunk { to, last_included, above, offset, .. } => {
-                let snapshot = self.node.log().snapshot().clone();
-                if snapshot.last_included == last_included {
-                    let data = Bytes::from_static(b"ab");
-                    let done = offset > 4;
-                    let chunk = SnapshotChunk { above, offset, data, done };
-                    self.node.on_snapshot_chunk_loaded(self.now, to, snapshot, chunk);
-                } else {
-                    self.node.on_snapshot_unavailable(self.now, to, last_included);
-                }
-            }
-            Effect::StoreSnapshotChunk { snapshot, .. } => {
-                self.storing.push_back(snapshot.last_included);
-            }
-            Effect::Send(envelope) => {
-                assert_eq!(envelope.from, n(1));
-                assert!(self.disk.durable.hard_state.current_term >= envelope.term, "{envelope}");
-            }
-            Effect::Event(tenure_raft::Event::BecameLeader { .. }) => self.led = true,
-            Effect::ReadReady { .. } | Effect::ReadFailed { .. } | Effect::Event(_) => {}
-        }
-    }
-
-    fn disk_done(&mut self, notice: bool) {
-        match self.disk.complete_one() {
-            Some(Write::Log(write)) if notice => {
-                self.input(|node, now| node.on_persisted(now, write.token));
-            }
-            Some(Write::Install { snapshot, .. }) => {
-                assert_eq!(
-                    self.applying, None,
-                    "nothing is applied while a snapshot is put in place"
-                );
-                self.input(|node, now| node.on_snapshot_installed(now, snapshot.last_included));
-            }
-            Some(Write::Log(_)) | None => {}
-        }
-    }
-
-    fn applied(&mut self) {
-        if let Some(index) = self.applying.take() {
-            self.input(|node, now| node.on_applied(now, index));
+    /// Completes the oldest job that is of one of the `kinds`, if there is one.
+    fn finish(&mut self, kinds: &[Job]) {
+        if let Some(job) = self.io.oldest(kinds) {
+            self.complete(n(1), job);
+            self.drain(n(1));
         }
     }
 
     fn compact(&mut self) {
         let applied = self.node.log().last_applied();
-        if applied > self.disk.durable.snapshot.last_included.index {
-            self.input(|node, now| node.on_snapshot_taken(now, node.log().applied_snapshot()));
-            let snapshot = self.node.log().snapshot().clone();
-            self.disk.durable.take_snapshot(snapshot, Bytes::new());
-            self.input(|node, _| node.compact_log(applied));
+        if applied > self.io.disk.snapshot.last_included.index {
+            self.take_snapshot(n(1), Bytes::from_static(b"4 chunks").into());
+            self.drain(n(1));
+            self.compact_log(n(1), applied);
+            self.drain(n(1));
         }
     }
 
     fn restart(&mut self, survivors: usize) {
-        self.disk.crash(survivors);
-        self.applying = None;
-        self.storing.clear();
-        let restored = self.disk.durable.restored();
+        self.io.crash(survivors);
+        let restored = self.io.disk.restored();
         self.node = Node::new(n(1), self.options.clone(), self.now.0, restored, self.now);
-        self.input(|_, _| {});
+        self.drain(n(1));
     }
 
     fn act(&mut self, action: Action) {
@@ -222,22 +172,15 @@ impl Rig {
                 }
                 self.input(Node::on_time);
             }
-            Action::DiskDone => self.disk_done(true),
-            Action::DiskDoneUnnoticed => self.disk_done(false),
-            Action::Applied => self.applied(),
-            Action::ChunkStored => {
-                if let Some(last_included) = self.storing.pop_front() {
-                    self.input(|node, now| node.on_snapshot_chunk_stored(now, last_included));
-                }
+            Action::DiskDoneUnnoticed if self.io.oldest(Job::DURABLE) == Some(Job::Write) => {
+                self.flush_write(n(1));
             }
+            Action::DiskDone | Action::DiskDoneUnnoticed => self.finish(Job::DURABLE),
+            Action::Applied => self.finish(&[Job::Apply]),
+            Action::ChunkStored => self.finish(&[Job::StoreChunk]),
             Action::ChunkDamaged => {
-                let is_install = |write: &mut Write| matches!(write, Write::Install { .. });
-                let installing = self.disk.in_flight.pop_back_if(is_install);
-                if let Some(last_included) = self.storing.pop_front() {
-                    self.input(|node, now| node.on_snapshot_damaged(now, last_included));
-                } else if let Some(Write::Install { snapshot, .. }) = installing {
-                    self.input(|node, now| node.on_snapshot_damaged(now, snapshot.last_included));
-                }
+                self.damage_snapshot(n(1));
+                self.drain(n(1));
             }
             Action::Propose { bytes } => {
                 self.input(|node, now| {

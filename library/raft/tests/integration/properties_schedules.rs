@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::{Configuration, Learner, NodeId, Options, Voters};
+use tenure_raft_driver::{Driver, Job};
 
 use crate::cluster::{ClientResponse, Cluster, Image, Rng, World, linear, n};
 
@@ -87,7 +88,7 @@ impl Schedule {
             0..=39 if is_up => self.write(id),
             40..=54 if is_up => self.read(id),
             55..=59 if is_up => {
-                let in_flight = self.cluster.server(id).disk.in_flight.len() as u64;
+                let in_flight = self.cluster.server(id).io.count(Job::DURABLE) as u64;
                 let survivors = self.dice.between(0, in_flight) as usize;
                 self.cluster.crash_with_survivors(id, survivors);
             }

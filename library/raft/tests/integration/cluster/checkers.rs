@@ -8,8 +8,7 @@ use tenure_raft::{
     AppendReply, Configuration, Entry, EntryId, Envelope, Index, Message, NodeId, Payload, Quorum,
     Term,
 };
-
-use super::disk::Image;
+use tenure_raft_driver::Image;
 
 /// The history of the whole cluster, against which each new event is checked.
 #[derive(Default)]

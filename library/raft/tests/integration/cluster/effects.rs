@@ -1,13 +1,97 @@
-//! Execution of the nodes' effects in the simulated cluster, and delivery of the results to the
-//! nodes.
+//! The simulated cluster as a scheduler: its jobs take random times, and its checkers observe what
+//! the nodes do.
 
-use bytes::Bytes;
 use tenure_raft::{
     AppendReply, Effect, Entry, EntryId, Envelope, Event, Index, Message, Node, NodeId,
-    ProposalOutcome, ReadId, RoleKind, Snapshot, SnapshotChunk, Time, invariants,
+    ProposalOutcome, ReadId, RoleKind, Time,
 };
+use tenure_raft_driver::{Driver, Job, NodeIo, Scheduler};
 
-use super::{ClientResponse, Cluster, Image, Machine, Operation, ScheduledEvent, Write};
+use super::{ClientResponse, Cluster, Machine, Operation, ScheduledEvent};
+
+impl Scheduler for Cluster {
+    fn now(&self) -> Time {
+        self.now
+    }
+
+    fn node_and_io(&mut self, id: NodeId) -> (&mut Node, &mut NodeIo) {
+        let server = self.server_mut(id);
+        (server.node.as_mut().expect("the server is up"), &mut server.io)
+    }
+
+    fn send(&mut self, envelope: Envelope) {
+        self.checkers.on_send(&envelope, &self.servers[&envelope.from].io.disk);
+        self.assess_acknowledgement(&envelope);
+        for at in self.network.route(self.now, &envelope, &self.world, &mut self.dice) {
+            self.later(at, ScheduledEvent::Deliver(envelope.clone()));
+        }
+    }
+
+    fn schedule(&mut self, id: NodeId, job: Job) {
+        match job {
+            Job::Write | Job::Install => {
+                if self.server(id).writing == 0 {
+                    self.write_all_that_gathered(id);
+                }
+            }
+            Job::Apply => self.complete_after(id, job, self.world.apply_us),
+            Job::StoreChunk => {
+                let latency_us = self.dice.between(self.world.disk_us.0, self.world.disk_us.1);
+                self.complete_after(id, job, latency_us);
+            }
+            _ => self.complete(id, job),
+        }
+    }
+
+    fn apply(&mut self, id: NodeId, entries: Vec<Entry>) {
+        for entry in entries {
+            self.checkers.on_apply(id, &entry);
+            self.execute(id, &entry);
+        }
+    }
+
+    fn restore(&mut self, id: NodeId) {
+        let last_included = self.disk(id).snapshot.last_included.index;
+        let mut expected = Machine::default();
+        for entry in self.checkers.executed_up_to(last_included) {
+            expected.apply(entry);
+        }
+        let server = self.server_mut(id);
+        server.machine = Machine::restore(&server.io.disk);
+        assert_eq!(server.machine, expected, "a snapshot is what the log up to it leads to");
+        server.checked_commit = server.checked_commit.max(last_included);
+        for operation in server.proposals.on_snapshot_installed(last_included) {
+            self.respond(operation, ClientResponse::Unknown);
+        }
+    }
+
+    fn on_effect(&mut self, id: NodeId, effect: &Effect) {
+        if let Effect::Persist(write) = effect {
+            let before =
+                write.entries.first().and_then(|first| self.entry_before(id, first.id.index));
+            self.checkers.on_write(before, &write.entries);
+        } else if let Effect::LoadEntries { .. } = effect {
+            *self.seen.entry("entries loaded").or_default() += 1;
+        }
+    }
+
+    fn on_event(&mut self, id: NodeId, event: Event) {
+        self.assess_event(id, &event);
+    }
+
+    fn on_read_ready(&mut self, id: NodeId, read: ReadId, index: Index) {
+        if let Some(read) = self.server_mut(id).reads.get_mut(&read) {
+            read.ready_at = Some(index);
+        }
+        self.serve_reads(id);
+    }
+
+    fn on_read_failed(&mut self, id: NodeId, read: ReadId) {
+        if let Some(read) = self.server_mut(id).reads.remove(&read) {
+            self.respond(read.operation, ClientResponse::NotDone);
+        }
+    }
+}
 
 impl Cluster {
     /// Processes a scheduled event. A server's disk and apply events from before its last crash are
@@ -27,21 +111,15 @@ impl Cluster {
             ScheduledEvent::Persisted { id, start, token } if self.is_running(id, start) => {
                 self.input(id, |node, now| node.on_persisted(now, token));
             }
-            ScheduledEvent::Applied { id, start } if self.is_running(id, start) => {
-                self.on_applied(id);
-            }
-            ScheduledEvent::ChunkStored { id, start, last_included }
-                if self.is_running(id, start) =>
-            {
-                self.input(id, |node, now| node.on_snapshot_chunk_stored(now, last_included));
+            ScheduledEvent::JobDone { id, start, job } if self.is_running(id, start) => {
+                self.on_job_done(id, job);
             }
             ScheduledEvent::ConnectionBroke { id, peer } if self.server(id).node.is_some() => {
                 self.input(id, |node, now| node.on_unreachable(now, peer));
             }
             ScheduledEvent::DiskDone { .. }
             | ScheduledEvent::Persisted { .. }
-            | ScheduledEvent::Applied { .. }
-            | ScheduledEvent::ChunkStored { .. }
+            | ScheduledEvent::JobDone { .. }
             | ScheduledEvent::ConnectionBroke { .. } => {}
         }
     }
@@ -51,79 +129,15 @@ impl Cluster {
         server.node.is_some() && server.start == start
     }
 
-    /// Passes one input to a node, checks its invariants, and executes the resulting effects.
-    pub(crate) fn input<R>(&mut self, id: NodeId, input: impl FnOnce(&mut Node, Time) -> R) -> R {
-        let result = self.input_before_drain(id, input);
+    fn complete_after(&mut self, id: NodeId, job: Job, latency_us: u64) {
+        let start = self.server(id).start;
+        self.later(self.now.after(latency_us), ScheduledEvent::JobDone { id, start, job });
+    }
+
+    fn on_job_done(&mut self, id: NodeId, job: Job) {
+        self.complete(id, job);
         self.drain(id);
-        result
-    }
-
-    pub(super) fn input_before_drain<R>(
-        &mut self,
-        id: NodeId,
-        input: impl FnOnce(&mut Node, Time) -> R,
-    ) -> R {
-        let now = self.now;
-        let node = self.server_mut(id).node.as_mut().expect("the server is up");
-        let before = invariants::summary(node);
-        let result = input(node, now);
-        invariants::check(node);
-        invariants::check_step(&before, node);
-        result
-    }
-
-    /// Executes the pending effects of a node.
-    pub(super) fn drain(&mut self, id: NodeId) {
-        while let Some(node) = &mut self.server_mut(id).node
-            && let Some(effect) = node.poll_effect()
-        {
-            invariants::check(node);
-            self.carry_out(id, effect);
-        }
-        if let Some(node) = &self.server_mut(id).node {
-            invariants::check_drained(node);
-        }
-    }
-
-    fn carry_out(&mut self, id: NodeId, effect: Effect) {
-        match effect {
-            Effect::Persist(write) => {
-                let before =
-                    write.entries.first().and_then(|first| self.entry_before(id, first.id.index));
-                self.checkers.on_write(before, &write.entries);
-                self.write(id, Write::Log(write));
-            }
-            Effect::Send(envelope) => self.transmit(&envelope),
-            Effect::Apply(entries) => {
-                let at = self.now.after(self.world.apply_us);
-                let server = self.server_mut(id);
-                server.applying = entries;
-                let start = server.start;
-                self.later(at, ScheduledEvent::Applied { id, start });
-            }
-            Effect::ReadReady { read, index } => self.on_read_ready(id, read, index),
-            Effect::ReadFailed { read } => {
-                if let Some(read) = self.server_mut(id).reads.remove(&read) {
-                    self.respond(read.operation, ClientResponse::NotDone);
-                }
-            }
-            Effect::LoadEntries { to, first, last, max_bytes } => {
-                *self.seen.entry("entries loaded").or_default() += 1;
-                let entries = load_entries(self.disk(id), first, last, max_bytes);
-                self.input(id, |node, now| node.on_entries_loaded(now, to, entries));
-            }
-            Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
-                self.load_chunk(id, to, last_included, (above, offset), max_bytes);
-            }
-            Effect::StoreSnapshotChunk { snapshot, chunk } => {
-                self.store_chunk(id, snapshot.last_included, chunk.offset, &chunk.data);
-            }
-            Effect::InstallSnapshot(snapshot) => {
-                let data = Bytes::from(std::mem::take(&mut self.server_mut(id).incoming));
-                self.write(id, Write::Install { snapshot: *snapshot, data });
-            }
-            Effect::Event(event) => self.on_event(id, &event),
-        }
+        self.serve_reads(id);
     }
 
     fn entry_before(&self, id: NodeId, index: Index) -> Option<EntryId> {
@@ -133,19 +147,11 @@ impl Cluster {
 
     // ---- Disk -----------------------------------------------------------------------------------
 
-    fn write(&mut self, id: NodeId, write: Write) {
-        let server = self.server_mut(id);
-        server.disk.in_flight.push_back(write);
-        if server.writing == 0 {
-            self.write_all_that_gathered(id);
-        }
-    }
-
     fn write_all_that_gathered(&mut self, id: NodeId) {
         let latency_us = self.dice.between(self.world.disk_us.0, self.world.disk_us.1);
         let at = self.now.after(latency_us);
         let server = self.server_mut(id);
-        server.writing = server.disk.in_flight.len();
+        server.writing = server.io.count(Job::DURABLE);
         if server.writing > 0 {
             let start = server.start;
             self.later(at, ScheduledEvent::DiskDone { id, start });
@@ -158,19 +164,13 @@ impl Cluster {
     fn on_disk_done(&mut self, id: NodeId) {
         let mut last = None;
         for _ in 0..self.server(id).writing {
-            let write = self.server_mut(id).disk.complete_one();
+            if self.server(id).io.oldest(Job::DURABLE) == Some(Job::Install) {
+                self.on_job_done(id, Job::Install);
+            } else {
+                last = Some(self.flush_write(id));
+            }
             let durable_term = self.disk(id).hard_state.current_term;
             self.checkers.on_durable_term(id, durable_term);
-            match write {
-                Some(Write::Log(tenure_raft::Write { token, then_send, .. })) => {
-                    for envelope in then_send {
-                        self.transmit(&envelope);
-                    }
-                    last = Some(token);
-                }
-                Some(Write::Install { snapshot, data }) => self.install(id, &snapshot, &data),
-                None => {}
-            }
         }
         if let Some(token) = last {
             let notice_us = self.dice.between(self.world.notice_us.0, self.world.notice_us.1);
@@ -184,86 +184,7 @@ impl Cluster {
         self.write_all_that_gathered(id);
     }
 
-    fn install(&mut self, id: NodeId, snapshot: &Snapshot, data: &[u8]) {
-        assert!(
-            self.server(id).applying.is_empty(),
-            "nothing is applied while a snapshot is put in place"
-        );
-        let last_included = snapshot.last_included;
-        let mut expected = Machine::default();
-        for entry in self.checkers.executed_up_to(last_included.index) {
-            expected.apply(entry);
-        }
-        let server = self.server_mut(id);
-        server.machine = Machine::restore(data, last_included);
-        assert_eq!(server.machine, expected, "a snapshot is what the log up to it leads to");
-        server.checked_commit = server.checked_commit.max(last_included.index);
-        for operation in self.server_mut(id).proposals.on_snapshot_installed(last_included.index) {
-            self.respond(operation, ClientResponse::Unknown);
-        }
-        self.input(id, |node, now| node.on_snapshot_installed(now, last_included));
-        self.serve_reads(id);
-    }
-
-    fn load_chunk(
-        &mut self,
-        id: NodeId,
-        to: NodeId,
-        last_included: EntryId,
-        (above, offset): (Index, u64),
-        max_bytes: usize,
-    ) {
-        let image = self.disk(id);
-        let snapshot = image.snapshot.clone();
-        let all = image.snapshot_data.clone();
-        if snapshot.last_included != last_included {
-            self.input(id, |node, now| node.on_snapshot_unavailable(now, to, last_included));
-            return;
-        }
-        let first = (offset as usize).min(all.len());
-        let end = (first + max_bytes).min(all.len());
-        let done = end == all.len();
-        let data = all.slice(first..end);
-        let chunk = SnapshotChunk { above, offset, data, done };
-        // The caller drains the resulting effects. Draining here would recurse once for each chunk.
-        self.input_before_drain(id, |node, now| {
-            node.on_snapshot_chunk_loaded(now, to, snapshot, chunk);
-        });
-    }
-
-    fn store_chunk(&mut self, id: NodeId, last_included: EntryId, offset: u64, data: &[u8]) {
-        let latency_us = self.dice.between(self.world.disk_us.0, self.world.disk_us.1);
-        let at = self.now.after(latency_us);
-        let server = self.server_mut(id);
-        server.incoming.truncate(offset as usize);
-        assert_eq!(server.incoming.len() as u64, offset, "chunks follow each other");
-        server.incoming.extend_from_slice(data);
-        let start = server.start;
-        self.later(at, ScheduledEvent::ChunkStored { id, start, last_included });
-    }
-
-    // ---- Network --------------------------------------------------------------------------------
-
-    fn transmit(&mut self, envelope: &Envelope) {
-        self.checkers.on_send(envelope, &self.servers[&envelope.from].disk.durable);
-        self.assess_acknowledgement(envelope);
-        for at in self.network.route(self.now, envelope, &self.world, &mut self.dice) {
-            self.later(at, ScheduledEvent::Deliver(envelope.clone()));
-        }
-    }
-
     // ---- Machine --------------------------------------------------------------------------------
-
-    fn on_applied(&mut self, id: NodeId) {
-        let entries = std::mem::take(&mut self.server_mut(id).applying);
-        let Some(last) = entries.last().map(|entry| entry.id.index) else { return };
-        for entry in entries {
-            self.checkers.on_apply(id, &entry);
-            self.execute(id, &entry);
-        }
-        self.input(id, |node, now| node.on_applied(now, last));
-        self.serve_reads(id);
-    }
 
     fn execute(&mut self, id: NodeId, entry: &Entry) {
         let server = self.server_mut(id);
@@ -278,13 +199,6 @@ impl Cluster {
         }
     }
 
-    fn on_read_ready(&mut self, id: NodeId, read: ReadId, index: Index) {
-        if let Some(read) = self.server_mut(id).reads.get_mut(&read) {
-            read.ready_at = Some(index);
-        }
-        self.serve_reads(id);
-    }
-
     fn serve_reads(&mut self, id: NodeId) {
         for operation in self.server_mut(id).take_ready_reads() {
             let key = self.operations[operation].command.trim_start_matches("get ").to_owned();
@@ -295,7 +209,7 @@ impl Cluster {
 
     // ---- Checkers -------------------------------------------------------------------------------
 
-    fn on_event(&mut self, id: NodeId, event: &Event) {
+    fn assess_event(&mut self, id: NodeId, event: &Event) {
         let name = match event {
             Event::BecameLeader { term, .. } => {
                 let log = self.servers[&id].node().log();
@@ -361,7 +275,7 @@ impl Cluster {
     }
 
     fn assess_commit(&mut self, id: NodeId, commit: EntryId) {
-        let disks = self.servers.iter().map(|(&id, server)| (id, &server.disk.durable)).collect();
+        let disks = self.servers.iter().map(|(&id, server)| (id, &server.io.disk)).collect();
         let server = &self.servers[&id];
         let log = server.node().log();
         for index in server.checked_commit.0 + 1..=commit.index.0 {
@@ -370,15 +284,4 @@ impl Cluster {
         }
         self.server_mut(id).checked_commit = commit.index;
     }
-}
-
-fn load_entries(image: &Image, first: Index, last: Index, max_bytes: usize) -> Vec<Entry> {
-    let mut bytes = 0;
-    let wanted = (first.0..=last.0).map_while(|index| image.entry(Index(index)));
-    let fits = wanted.take_while(|entry| {
-        let fits = bytes == 0 || bytes + entry.size_bytes() <= max_bytes;
-        bytes += entry.size_bytes();
-        fits
-    });
-    fits.cloned().collect()
 }

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tenure_raft::{Entry, EntryId, Index, Payload};
+use tenure_raft::{Entry, Index, Payload};
+use tenure_raft_driver::{Image, SnapshotData};
 
 /// A key-value state machine, whose state depends only on the applied commands.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -50,17 +51,17 @@ impl Machine {
     }
 
     /// Serializes the state for a snapshot.
-    pub(crate) fn snapshot(&self) -> Bytes {
+    pub(crate) fn snapshot(&self) -> SnapshotData {
         let lines: Vec<String> =
             self.values.iter().map(|(key, value)| format!("{key} {value}\n")).collect();
-        Bytes::from(lines.concat())
+        Bytes::from(lines.concat()).into()
     }
 
-    /// Restores the state from the data of a snapshot that ends with the entry `last_included`.
-    pub(crate) fn restore(data: &[u8], last_included: EntryId) -> Machine {
-        let text = String::from_utf8_lossy(data);
+    /// Restores the state from the snapshot on a disk.
+    pub(crate) fn restore(disk: &Image) -> Machine {
+        let text = String::from_utf8(disk.snapshot_data.to_vec()).expect("a snapshot is text");
         let pairs = text.lines().filter_map(|line| line.split_once(' '));
         let values = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        Machine { values, applied: last_included.index }
+        Machine { values, applied: disk.snapshot.last_included.index }
     }
 }

@@ -6,7 +6,6 @@
 //! completed.
 
 mod checkers;
-mod disk;
 mod effects;
 pub(crate) mod linear;
 mod machine;
@@ -18,14 +17,15 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{
     Configuration, EntryId, Envelope, Index, Node, NodeId, Options, ReadError, RoleKind, Term,
-    Time, WriteToken, invariants,
+    Time, WriteToken,
 };
+use tenure_raft_driver::{Driver, Job, NodeIo};
 
 pub(crate) use checkers::Checkers;
-pub(crate) use disk::{Disk, Image, Write, entries_of};
 pub(crate) use machine::Machine;
 pub(crate) use network::{Network, Rng, World};
 pub(crate) use server::{ClientResponse, Moment, Operation, OperationId, Server, WaitingRead};
+pub(crate) use tenure_raft_driver::Image;
 
 /// Returns the node id with the given number.
 pub(crate) fn n(id: u64) -> NodeId {
@@ -38,8 +38,7 @@ enum ScheduledEvent {
     Deliver(Envelope),
     DiskDone { id: NodeId, start: u64 },
     Persisted { id: NodeId, start: u64, token: WriteToken },
-    Applied { id: NodeId, start: u64 },
-    ChunkStored { id: NodeId, start: u64, last_included: EntryId },
+    JobDone { id: NodeId, start: u64, job: Job },
     ConnectionBroke { id: NodeId, peer: NodeId },
 }
 
@@ -83,8 +82,7 @@ impl Cluster {
         world: World,
     ) -> Cluster {
         let ids: Vec<NodeId> = images.keys().copied().collect();
-        let server =
-            |durable| Server { disk: Disk { durable, ..Disk::default() }, ..Server::default() };
+        let server = |image| Server { io: NodeIo::new(image), ..Server::default() };
         let mut cluster = Cluster {
             now: Time(0),
             options,
@@ -102,7 +100,7 @@ impl Cluster {
             steps_now: 0,
         };
         for id in ids {
-            let image = &cluster.server(id).disk.durable;
+            let image = cluster.disk(id);
             let start = image.log_start;
             let entries = image.entries.clone();
             cluster.checkers.on_write(Some(start), &entries);
@@ -233,7 +231,7 @@ impl Cluster {
     }
 
     pub(crate) fn disk(&self, id: NodeId) -> &Image {
-        &self.server(id).disk.durable
+        &self.server(id).io.disk
     }
 
     /// Iterates over the ids of the running servers.
@@ -308,12 +306,12 @@ impl Cluster {
     ) -> Result<Vec<OperationId>, tenure_raft::ProposeError> {
         let bytes: Vec<bytes::Bytes> =
             commands.iter().map(|command| (*command).to_owned().into()).collect();
-        let entries: Result<Vec<EntryId>, _> = self.input_before_drain(id, |node, now| {
+        let entries: Result<Vec<EntryId>, _> = self.call(id, |node, now| {
             bytes.into_iter().map(|command| node.propose(now, command)).collect()
         });
         let mut operations = Vec::new();
         for (entry, command) in entries?.into_iter().zip(commands) {
-            let operation = self.call(id, command);
+            let operation = self.invoke(id, command);
             self.server_mut(id).proposals.insert(entry, operation);
             operations.push(operation);
         }
@@ -323,8 +321,8 @@ impl Cluster {
 
     /// Starts a client's linearizable read of `key` at server `id`, using ReadIndex.
     pub(crate) fn read(&mut self, id: NodeId, key: &str) -> Result<OperationId, ReadError> {
-        let read = self.input_before_drain(id, Node::read_index)?;
-        let operation = self.call(id, &format!("get {key}"));
+        let read = self.call(id, Node::read_index)?;
+        let operation = self.invoke(id, &format!("get {key}"));
         self.server_mut(id).reads.insert(read, WaitingRead { operation, ready_at: None });
         self.drain(id);
         Ok(operation)
@@ -335,7 +333,7 @@ impl Cluster {
         self.moments
     }
 
-    fn call(&mut self, server: NodeId, command: &str) -> OperationId {
+    fn invoke(&mut self, server: NodeId, command: &str) -> OperationId {
         let called = self.moment();
         self.operations.push(Operation {
             server,
@@ -363,9 +361,7 @@ impl Cluster {
     pub(crate) fn crash_with_survivors(&mut self, id: NodeId, survivors: usize) {
         let server = self.server_mut(id);
         server.node = None;
-        server.disk.crash(survivors);
-        server.incoming.clear();
-        server.applying.clear();
+        server.io.crash(survivors);
         let reads = std::mem::take(&mut server.reads);
         let mut proposals = std::mem::take(&mut server.proposals);
         for operation in proposals.on_snapshot_installed(Index(u64::MAX)) {
@@ -393,11 +389,10 @@ impl Cluster {
         server.start += 1;
         server.writing = 0;
         server.noticed_at = now;
-        let image = &server.disk.durable;
-        server.machine = Machine::restore(&image.snapshot_data, image.snapshot.last_included);
+        let image = &server.io.disk;
+        server.machine = Machine::restore(image);
         server.checked_commit = image.snapshot.last_included.index;
         let node = Node::new(id, options, seed, image.restored(), now);
-        invariants::check(&node);
         server.in_force = node.configuration().clone();
         server.node = Some(node);
         self.drain(id);
@@ -428,16 +423,15 @@ impl Cluster {
     pub(crate) fn compact(&mut self, id: NodeId) {
         let server = self.server_mut(id);
         let applied = server.node().log().last_applied();
-        if applied <= server.disk.durable.snapshot.last_included.index {
+        if applied <= server.io.disk.snapshot.last_included.index {
             return;
         }
         assert_eq!(server.machine.applied, applied, "the machine has executed what was applied");
         let data = server.machine.snapshot();
-        self.input(id, |node, now| node.on_snapshot_taken(now, node.log().applied_snapshot()));
-        let server = self.server_mut(id);
-        let snapshot = server.node().log().snapshot().clone();
-        server.disk.durable.take_snapshot(snapshot, data);
-        self.input(id, |node, _| node.compact_log(applied));
+        self.take_snapshot(id, data);
+        self.drain(id);
+        self.compact_log(id, applied);
+        self.drain(id);
     }
 
     /// Starts a leadership transfer from the leader `from` to `target`.

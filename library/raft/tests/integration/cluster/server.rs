@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use tenure_raft::{Configuration, Entry, Index, Node, NodeId, Pending, ReadId, Time};
+use tenure_raft::{Configuration, Index, Node, NodeId, Pending, ReadId, Time};
+use tenure_raft_driver::NodeIo;
 
-use super::disk::Disk;
 use super::machine::Machine;
 
 /// The id of a client's operation: its index in [`super::Cluster::operations`].
@@ -60,7 +60,7 @@ pub(crate) struct Server {
     /// The number of times that the server has started. Events tagged with an earlier start are
     /// ignored.
     pub(crate) start: u64,
-    pub(crate) disk: Disk,
+    pub(crate) io: NodeIo,
     /// The number of writes in the batch that the disk is working on. Later writes queue up and
     /// form the next batch.
     pub(crate) writing: usize,
@@ -68,12 +68,10 @@ pub(crate) struct Server {
     /// before it, so that writes are reported in order.
     pub(crate) noticed_at: Time,
     pub(crate) machine: Machine,
-    pub(crate) applying: Vec<Entry>,
     /// The commit index up to which the safety checkers have verified this server's entries.
     pub(crate) checked_commit: Index,
     /// The active configuration, according to the node's events.
     pub(crate) in_force: Configuration,
-    pub(crate) incoming: Vec<u8>,
     pub(crate) proposals: Pending<OperationId>,
     pub(crate) reads: BTreeMap<ReadId, WaitingRead>,
 }

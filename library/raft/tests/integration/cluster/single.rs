@@ -3,28 +3,67 @@
 use bytes::Bytes;
 use tenure_raft::{
     Configuration, Effect, Entry, EntryId, Envelope, Event, Index, LogSlice, Message, Node, NodeId,
-    Options, ReadId, Snapshot, SnapshotChunk, Term, Time, Write, invariants,
+    Options, ReadId, Snapshot, SnapshotChunk, Term, Time,
 };
+use tenure_raft_driver::{Driver, Image, Job, NodeIo, Scheduler, entries_of};
 
-use super::{Image, entries_of, n};
+use super::n;
 
 /// A single node with id 1, and a record of the effects that it has produced.
 pub(crate) struct Single {
     pub(crate) node: Node,
     pub(crate) now: Time,
-    /// The writes that the node has requested and the test has not completed yet.
-    pub(crate) writes: Vec<Write>,
+    /// The disk, and the jobs that the test has not completed yet.
+    pub(crate) io: NodeIo,
     pub(crate) sent: Vec<Envelope>,
+    /// The entries that the node has asked to apply.
     pub(crate) applied: Vec<Entry>,
     pub(crate) events: Vec<Event>,
-    /// Whether the test must call `on_applied` itself. Otherwise entries are reported as applied
-    /// immediately.
+    /// Whether the test must finish `Job::Apply` itself. Otherwise entries are applied immediately.
     pub(crate) applies_slowly: bool,
     /// The snapshots that the node has asked to install.
     pub(crate) installing: Vec<Snapshot>,
     /// The snapshot chunks that the node has asked to store.
     pub(crate) storing: Vec<SnapshotChunk>,
     pub(crate) reads_ready: Vec<(ReadId, Index)>,
+}
+
+impl Scheduler for Single {
+    fn now(&self) -> Time {
+        self.now
+    }
+
+    fn node_and_io(&mut self, _: NodeId) -> (&mut Node, &mut NodeIo) {
+        (&mut self.node, &mut self.io)
+    }
+
+    fn send(&mut self, envelope: Envelope) {
+        self.sent.push(envelope);
+    }
+
+    fn schedule(&mut self, id: NodeId, job: Job) {
+        if job == Job::Apply && !self.applies_slowly {
+            self.complete(id, job);
+        }
+    }
+
+    fn on_effect(&mut self, _: NodeId, effect: &Effect) {
+        if let Effect::Apply(entries) = effect {
+            self.applied.extend_from_slice(entries);
+        } else if let Effect::StoreSnapshotChunk { chunk, .. } = effect {
+            self.storing.push(chunk.clone());
+        } else if let Effect::InstallSnapshot(snapshot) = effect {
+            self.installing.push(Snapshot::clone(snapshot));
+        }
+    }
+
+    fn on_event(&mut self, _: NodeId, event: Event) {
+        self.events.push(event);
+    }
+
+    fn on_read_ready(&mut self, _: NodeId, read: ReadId, index: Index) {
+        self.reads_ready.push((read, index));
+    }
 }
 
 impl Single {
@@ -39,7 +78,7 @@ impl Single {
         Single {
             node,
             now: Time(0),
-            writes: Vec::new(),
+            io: NodeIo::new(image.clone()),
             sent: Vec::new(),
             applied: Vec::new(),
             events: Vec::new(),
@@ -53,41 +92,28 @@ impl Single {
     /// Passes an input to the node, checks its invariants and records its effects. Writes stay
     /// pending.
     pub(crate) fn input<R>(&mut self, input: impl FnOnce(&mut Node, Time) -> R) -> R {
-        let before = invariants::summary(&self.node);
-        let result = input(&mut self.node, self.now);
-        invariants::check(&self.node);
-        invariants::check_step(&before, &self.node);
-        while let Some(effect) = self.node.poll_effect() {
-            invariants::check(&self.node);
-            match effect {
-                Effect::Persist(write) => self.writes.push(write),
-                Effect::Send(envelope) => self.sent.push(envelope),
-                Effect::Apply(entries) => {
-                    let last = entries.last().expect("no empty batch is applied").id.index;
-                    self.applied.extend(entries);
-                    if !self.applies_slowly {
-                        self.node.on_applied(self.now, last);
-                    }
-                }
-                Effect::Event(event) => self.events.push(event),
-                Effect::ReadReady { read, index } => self.reads_ready.push((read, index)),
-                Effect::ReadFailed { .. }
-                | Effect::LoadEntries { .. }
-                | Effect::LoadSnapshotChunk { .. } => {}
-                Effect::StoreSnapshotChunk { chunk, .. } => self.storing.push(chunk),
-                Effect::InstallSnapshot(snapshot) => self.installing.push(*snapshot),
-            }
-        }
-        result
+        Driver::input(self, n(1), input)
+    }
+
+    /// Completes the oldest pending job of a kind.
+    pub(crate) fn finish(&mut self, job: Job) {
+        self.complete(n(1), job);
+        self.drain(n(1));
     }
 
     /// Completes all pending writes, and sends the messages that waited for them.
     pub(crate) fn finish_writes(&mut self) {
-        while !self.writes.is_empty() {
-            let write = self.writes.remove(0);
-            self.sent.extend(write.then_send);
-            self.input(|node, now| node.on_persisted(now, write.token));
+        while self.io.has(Job::Write) {
+            self.finish(Job::Write);
         }
+    }
+
+    /// Completes the oldest pending write, and loses the messages that waited for it.
+    pub(crate) fn finish_write_and_lose_its_messages(&mut self) {
+        let sent = self.sent.len();
+        let token = self.flush_write(n(1));
+        self.sent.truncate(sent);
+        self.input(|node, now| node.on_persisted(now, token));
     }
 
     /// Delivers a message to the node, without completing any write.

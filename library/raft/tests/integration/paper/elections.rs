@@ -57,7 +57,8 @@ fn e2_one_vote_a_term_first_come_first_served() {
     let mut voter = Single::new(5, &[1]);
     voter.receive_only(2, 5, request.clone());
     assert_eq!(voter.sent, [], "not before it is on disk");
-    let written = voter.writes[0].hard_state.expect("the vote is written");
+    let written =
+        voter.io.writes().next().and_then(|write| write.hard_state).expect("the vote is written");
     assert_eq!((written.current_term, written.voted_for), (Term(5), Some(n(2))));
     voter.finish_writes();
     assert_eq!(to(&voter.sent, 2), [&Message::RequestVoteReply { granted: true }]);

@@ -4,6 +4,7 @@ use tenure_raft::{
     AppendReply, ClusterTime, Configuration, HardState, Index, Message, Options, RoleKind, Round,
     Snapshot, SnapshotChunk, Term,
 };
+use tenure_raft_driver::Job;
 
 use crate::cluster::single::{Single, append, id, to};
 use crate::cluster::{ClientResponse, Cluster, Image, n};
@@ -114,12 +115,11 @@ fn p1_a_stale_write_does_not_make_a_rewritten_index_durable() {
     let mut follower = Single::new(5, &[1]);
     follower.receive(2, 2, append(id(1, 1), &[2], 0));
     follower.receive_only(2, 2, append(id(2, 2), &[2], 0));
-    let first = follower.writes.remove(0);
     follower.receive_only(3, 3, append(id(2, 2), &[3], 0));
     // The leader of term 4 restores exactly the entry of the first write.
     follower.receive_only(4, 4, append(id(2, 2), &[2], 0));
     follower.sent.clear();
-    follower.input(|node, now| node.on_persisted(now, first.token));
+    follower.finish_write_and_lose_its_messages();
     follower.receive_only(4, 4, append(id(3, 2), &[], 0));
     assert_eq!(
         follower.node.log().persisted_index(),
@@ -218,11 +218,11 @@ fn p2_a_snapshot_waits_for_the_entries_being_applied() {
     let chunk = SnapshotChunk { data: "x".into(), done: true, ..SnapshotChunk::default() };
     let message = Message::InstallSnapshot { snapshot: snapshot.clone(), chunk };
     follower.receive(2, 1, message);
-    follower.input(|node, now| node.on_snapshot_chunk_stored(now, snapshot.last_included));
+    follower.finish(Job::StoreChunk);
     assert_eq!(follower.installing, []);
-    follower.input(|node, now| node.on_applied(now, Index(2)));
+    follower.finish(Job::Apply);
     assert_eq!(follower.installing.first(), Some(&*snapshot));
-    follower.input(|node, now| node.on_snapshot_installed(now, snapshot.last_included));
+    follower.finish(Job::Install);
     assert_eq!(follower.node.log().last_applied(), Index(9));
 }
 
@@ -255,7 +255,7 @@ fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
         }
         assert_eq!(follower.storing.len(), most);
         // Once a chunk is stored, the follower accepts the next one.
-        follower.input(|node, now| node.on_snapshot_chunk_stored(now, snapshot.last_included));
+        follower.finish(Job::StoreChunk);
         send_next(&mut follower, 9);
         assert_eq!(follower.storing.len(), most + 1);
     }
@@ -275,8 +275,7 @@ fn p1_pending_replies_of_an_old_term_are_dropped() {
     follower.receive_only(3, 1, Message::PreVoteReply { proposed_term: Term(2), granted: true });
     follower.receive_only(3, 2, append(id(1, 1), &[2], 0));
     follower.sent.clear();
-    let first = follower.writes.remove(0);
-    follower.input(|node, now| node.on_persisted(now, first.token));
+    follower.finish_write_and_lose_its_messages();
     follower.finish_writes();
     assert_eq!(
         to(&follower.sent, 2).len(),
