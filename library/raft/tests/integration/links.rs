@@ -3,7 +3,8 @@
 
 mod rig;
 
-use tenure_raft::{Entry, Envelope, Message, Options, Time};
+use tenure_raft::{Envelope, Index, Message, Options, Time};
+use tenure_raft_driver::Driver;
 
 use self::rig::{Event, Link, MIB, Rig, n};
 
@@ -23,7 +24,7 @@ fn check(row: Row) {
     let mut rig = Rig::new([fast, Link::new(mib_per_s, round_trip_ms * 500), fast]);
     rig.links[1].is_cut = true;
     rig.nodes[0].on_unreachable(Time(rig.now_us), n(2));
-    rig.drain(0);
+    rig.drain(n(1));
     rig.take(behind_mib * MIB);
     rig.links[1].is_cut = false;
     let before_bytes = rig.links[1].sent_bytes;
@@ -34,7 +35,7 @@ fn check(row: Row) {
     let behind_bytes = behind_mib * MIB + load_bytes_per_s * begins_us / 1_000_000;
     let ideal_us = begins_us + behind_bytes * 1_000_000 / (mib_per_s * MIB - load_bytes_per_s);
     let took_us = rig.run_under_load(load_bytes_per_s, 1, begins_us, 10 * ideal_us + 10_000_000);
-    let needed: usize = rig.disks[0][missing.0 as usize..].iter().map(Entry::size_bytes).sum();
+    let needed = rig.log_bytes_after(missing);
     let link = rig.links[1];
     println!(
         "{row:?}: {took_us} us of {ideal_us}, at most {} KiB waited",
@@ -90,7 +91,7 @@ fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
         rig.sync_periods_us = [period_ms * 1_000; 3];
         // The follower must close the gap at least half as fast as the log grows.
         rig.run_under_load(load_mib_per_s * MIB, 1, 0, 500_000 + 200_000_000 / load_mib_per_s);
-        let needed: usize = rig.disks[0].iter().map(Entry::size_bytes).sum();
+        let needed = rig.log_bytes_after(Index(0));
         assert!(rig.links[1].sent_bytes <= needed as u64 + (64 << 10), "nothing is sent twice");
     }
 }
@@ -150,15 +151,9 @@ fn needing_snapshot(link: Link) -> Rig {
     let mut rig = Rig::new([fast, link, fast]);
     rig.links[1].is_cut = true;
     rig.nodes[0].on_unreachable(Time(rig.now_us), n(2));
-    rig.drain(0);
+    rig.drain(n(1));
     rig.take(MIB);
-    let now = Time(rig.now_us);
-    let applied = rig.leader().log().last_applied();
-    let snapshot = rig.nodes[0].log().applied_snapshot();
-    rig.nodes[0].on_snapshot_taken(now, snapshot);
-    rig.nodes[0].compact_log(applied);
-    rig.drain(0);
-    rig.state_bytes = 5 * link.bytes_per_s;
+    rig.compact(5 * link.bytes_per_s);
     rig.links[1].is_cut = false;
     rig
 }
@@ -177,7 +172,7 @@ fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
     println!("{row}: {took_us} us of {ideal_us}, {:?}", rig.snapshots);
     assert!(took_us <= ideal_us * 12 / 10 + 10_000, "{row}: {took_us} us instead of {ideal_us}");
     assert_eq!(rig.snapshots.len(), 1, "{row}: one snapshot is enough");
-    let needed: usize = rig.disks[0][applied.0 as usize..].iter().map(Entry::size_bytes).sum();
+    let needed = rig.log_bytes_after(applied);
     let needed_bytes = rig.state_bytes + needed as u64;
     let twice = (rig.links[1].sent_bytes - before_bytes).saturating_sub(needed_bytes);
     assert!(twice <= 64 << 10, "{row}: {twice} bytes were sent twice");
@@ -199,7 +194,7 @@ fn paused_follower_catches_up_without_retransmission() {
     let took_us = rig.run_under_load(load_bytes_per_s, 1, 5_000_000, 60_000_000);
     // 20 MiB have accumulated, and the load leaves 6 MiB/s of the link to send them.
     assert!((5_000_000..10_000_000).contains(&took_us), "{took_us}");
-    let needed: usize = rig.disks[0].iter().map(Entry::size_bytes).sum();
+    let needed = rig.log_bytes_after(Index(0));
     assert!(rig.links[1].sent_bytes - before_bytes <= needed as u64, "nothing is sent twice");
 }
 

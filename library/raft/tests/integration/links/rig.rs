@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use tenure_raft::{
     Configuration, Effect, Entry, EntryId, Envelope, Index, Message, Node, NodeId, Options,
-    Restored, RoleKind, SnapshotChunk, Time, Write, invariants,
+    RoleKind, Time,
 };
+use tenure_raft_driver::{Driver, Image, Job, NodeIo, Scheduler, SnapshotData};
 
 pub(super) const MIB: u64 = 1 << 20;
 /// The latency of a write on an idle disk, in microseconds.
@@ -22,6 +23,11 @@ const HEADER_BYTES: u64 = 64;
 
 pub(super) fn n(number: u64) -> NodeId {
     NodeId::new(number).expect("ids count from one")
+}
+
+/// The position of a server in the rig's lists.
+fn position(id: NodeId) -> usize {
+    id.as_u64() as usize - 1
 }
 
 /// The link from the leader to one follower.
@@ -59,32 +65,14 @@ pub(super) enum Event {
         to: usize,
         bytes: u64,
     },
-    Written {
-        server: usize,
-        token: tenure_raft::WriteToken,
-        then_send: Vec<Envelope>,
-    },
-    Loaded {
-        server: usize,
-        to: NodeId,
-        entries: Vec<Entry>,
-    },
-    Stored {
-        server: usize,
-        last_included: EntryId,
-    },
-    Installed {
-        server: usize,
-        last_included: EntryId,
-    },
-    Timer(usize),
+    JobDone(NodeId, Job),
+    Timer(NodeId),
 }
 
 /// A simulation of three servers with their disks and links. The first server is the leader.
 pub(super) struct Rig {
     pub(super) nodes: Vec<Node>,
-    /// All entries on each server's disk.
-    pub(super) disks: Vec<Vec<Entry>>,
+    io: Vec<NodeIo>,
     /// The fsync period of each server's disk, or 0 if the disk is idle. A busy disk completes all
     /// queued operations only at multiples of its period.
     pub(super) sync_periods_us: [u64; 3],
@@ -97,27 +85,94 @@ pub(super) struct Rig {
     next_event: u64,
     timers: Vec<u64>,
     pub(super) value: Bytes,
-    chunk: Bytes,
-    /// The size of a snapshot, in bytes.
+    /// The size of the leader's snapshot, in bytes.
     pub(super) state_bytes: u64,
     /// The last entry of each snapshot from which the leader has read chunks.
     pub(super) snapshots: BTreeSet<EntryId>,
 }
 
+impl Scheduler for Rig {
+    // The logs have tens of thousands of entries.
+    const CHECKS_EVERY_STEP: bool = false;
+
+    fn now(&self) -> Time {
+        Time(self.now_us)
+    }
+
+    fn node_and_io(&mut self, id: NodeId) -> (&mut Node, &mut NodeIo) {
+        (&mut self.nodes[position(id)], &mut self.io[position(id)])
+    }
+
+    fn send(&mut self, envelope: Envelope) {
+        let to = position(envelope.to);
+        let from = position(envelope.from);
+        let link = &mut self.links[if from == 0 { to } else { from }];
+        if link.is_cut {
+            return;
+        }
+        let mut at_us = self.now_us + link.delay_us;
+        let bytes = match &envelope.message {
+            Message::AppendEntries { slice, .. } => Some(slice.size_bytes() as u64),
+            Message::InstallSnapshot { chunk, .. } => Some(chunk.data.len() as u64),
+            _ => None,
+        };
+        if from == 0
+            && let Some(bytes) = bytes
+        {
+            let wire_us = (bytes + HEADER_BYTES) * 1_000_000 / link.bytes_per_s;
+            link.free_at_us = link.free_at_us.max(self.now_us) + wire_us;
+            link.sent_bytes += bytes;
+            link.waiting_bytes += bytes;
+            link.max_waiting_bytes = link.max_waiting_bytes.max(link.waiting_bytes);
+            at_us = link.free_at_us + link.delay_us;
+            let leaves_us = link.free_at_us;
+            self.add(leaves_us, Event::Leaves { to, bytes });
+        }
+        self.add(at_us, Event::Arrives(envelope));
+    }
+
+    fn schedule(&mut self, id: NodeId, job: Job) {
+        let at_us = match job {
+            Job::Write => self.done_at_us(position(id), DISK_US),
+            Job::LoadEntries => self.done_at_us(position(id), 0),
+            Job::StoreChunk => self.now_us + STORE_US,
+            Job::Install => self.now_us + DISK_US,
+            _ => return self.complete(id, job),
+        };
+        self.add(at_us, Event::JobDone(id, job));
+    }
+
+    fn on_effect(&mut self, _: NodeId, effect: &Effect) {
+        if let Effect::LoadEntries { max_bytes, .. } = *effect {
+            self.largest_read_bytes = self.largest_read_bytes.max(max_bytes);
+        } else if let Effect::LoadSnapshotChunk { last_included, .. } = *effect {
+            self.snapshots.insert(last_included);
+        }
+    }
+
+    fn on_drained(&mut self, id: NodeId) {
+        let server = position(id);
+        let deadline = self.nodes[server].next_deadline().0;
+        if deadline != self.timers[server] && deadline != u64::MAX {
+            self.timers[server] = deadline;
+            self.add(deadline.max(self.now_us), Event::Timer(id));
+        }
+    }
+}
+
 impl Rig {
     pub(super) fn new(links: [Link; 3]) -> Rig {
-        let restored = Restored::bootstrap(Configuration::from_voters([n(1), n(2), n(3)]));
+        let disk = Image::new(Configuration::from_voters([n(1), n(2), n(3)]));
         let options = Options {
             // The minimum timeout is the server's: three quarters of etcd's 1 s.
             election_timeout_us: 750_000,
             election_spread_us: 500_000,
             ..Options::default()
         };
-        let node =
-            |number| Node::new(n(number), options.clone(), number, restored.clone(), Time(0));
+        let node = |number| Node::new(n(number), options.clone(), number, disk.restored(), Time(0));
         let mut rig = Rig {
             nodes: (1..=3).map(node).collect(),
-            disks: vec![Vec::new(); 3],
+            io: vec![NodeIo::new(disk); 3],
             sync_periods_us: [0; 3],
             largest_read_bytes: 0,
             links: links.to_vec(),
@@ -126,7 +181,6 @@ impl Rig {
             next_event: 0,
             timers: vec![u64::MAX; 3],
             value: Bytes::from(vec![7; 64 << 10]),
-            chunk: Bytes::from(vec![1; Options::default().snapshot_chunk_bytes]),
             state_bytes: 0,
             snapshots: BTreeSet::new(),
         };
@@ -134,8 +188,8 @@ impl Rig {
         let deadline = rig.nodes[0].next_deadline();
         rig.now_us = deadline.0;
         rig.nodes[0].on_time(deadline);
-        for server in 0..3 {
-            rig.drain(server);
+        for number in 1..=3 {
+            rig.drain(n(number));
         }
         rig.run_until(10_000_000, |rig| rig.nodes[0].role() == RoleKind::Leader);
         rig.run_for(1_000_000);
@@ -163,145 +217,45 @@ impl Rig {
         self.nodes[server].log().persisted_index() == self.leader().log().last_index()
     }
 
-    fn send(&mut self, envelope: Envelope) {
-        let to = envelope.to.as_u64() as usize - 1;
-        let from = envelope.from.as_u64() as usize - 1;
-        let link = &mut self.links[if from == 0 { to } else { from }];
-        if link.is_cut {
-            return;
-        }
-        let mut at_us = self.now_us + link.delay_us;
-        let bytes = match &envelope.message {
-            Message::AppendEntries { slice, .. } => Some(slice.size_bytes() as u64),
-            Message::InstallSnapshot { chunk, .. } => Some(chunk.data.len() as u64),
-            _ => None,
-        };
-        if from == 0
-            && let Some(bytes) = bytes
-        {
-            let wire_us = (bytes + HEADER_BYTES) * 1_000_000 / link.bytes_per_s;
-            link.free_at_us = link.free_at_us.max(self.now_us) + wire_us;
-            link.sent_bytes += bytes;
-            link.waiting_bytes += bytes;
-            link.max_waiting_bytes = link.max_waiting_bytes.max(link.waiting_bytes);
-            at_us = link.free_at_us + link.delay_us;
-            let leaves_us = link.free_at_us;
-            self.add(leaves_us, Event::Leaves { to, bytes });
-        }
-        self.add(at_us, Event::Arrives(envelope));
+    /// The total size of the leader's entries after `index`.
+    pub(super) fn log_bytes_after(&self, index: Index) -> usize {
+        let entries = self.io[0].disk_after_writes().entries;
+        entries.iter().filter(|entry| entry.id.index > index).map(Entry::size_bytes).sum()
     }
 
-    pub(super) fn drain(&mut self, server: usize) {
-        while let Some(effect) = self.nodes[server].poll_effect() {
-            match effect {
-                Effect::Send(envelope) => self.send(envelope),
-                Effect::Persist(Write { entries, token, then_send, .. }) => {
-                    if let Some(first) = entries.first() {
-                        self.disks[server].truncate(first.id.index.0 as usize - 1);
-                        self.disks[server].extend(entries);
-                    }
-                    self.add(
-                        self.done_at_us(server, DISK_US),
-                        Event::Written { server, token, then_send },
-                    );
-                }
-                Effect::Apply(entries) => {
-                    let last = entries.last().expect("entries are applied").id.index;
-                    self.nodes[server].on_applied(Time(self.now_us), last);
-                }
-                Effect::LoadEntries { to, first, last, max_bytes } => {
-                    self.largest_read_bytes = self.largest_read_bytes.max(max_bytes);
-                    let entries = self.load(server, first, last, max_bytes);
-                    self.add(self.done_at_us(server, 0), Event::Loaded { server, to, entries });
-                }
-                Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
-                    self.snapshots.insert(last_included);
-                    let snapshot = self.nodes[server].log().snapshot().clone();
-                    let len = (self.state_bytes - offset).min(max_bytes as u64);
-                    let done = offset + len == self.state_bytes;
-                    let data = self.chunk.slice(..len as usize);
-                    let chunk = SnapshotChunk { above, offset, data, done };
-                    self.nodes[server].on_snapshot_chunk_loaded(
-                        Time(self.now_us),
-                        to,
-                        snapshot,
-                        chunk,
-                    );
-                }
-                Effect::StoreSnapshotChunk { snapshot, .. } => {
-                    let last_included = snapshot.last_included;
-                    self.add(self.now_us + STORE_US, Event::Stored { server, last_included });
-                }
-                Effect::InstallSnapshot(snapshot) => {
-                    let last_included = snapshot.last_included;
-                    self.disks[server] = self.disks[0][..last_included.index.0 as usize].to_vec();
-                    self.add(self.now_us + DISK_US, Event::Installed { server, last_included });
-                }
-                Effect::Event(_) => {}
-                other => panic!("nothing else happens here: {other:?}"),
-            }
+    /// Replaces the leader's applied entries with a snapshot of `state_bytes`.
+    pub(super) fn compact(&mut self, state_bytes: u64) {
+        let chunk = Bytes::from(vec![1; Options::default().snapshot_chunk_bytes]);
+        let mut data = SnapshotData::default();
+        while data.size_bytes() < state_bytes {
+            let missing_bytes = (state_bytes - data.size_bytes()) as usize;
+            data.push(chunk.slice(..chunk.len().min(missing_bytes)));
         }
-        invariants::check(&self.nodes[server]);
-        let deadline = self.nodes[server].next_deadline().0;
-        if deadline != self.timers[server] && deadline != u64::MAX {
-            self.timers[server] = deadline;
-            self.add(deadline.max(self.now_us), Event::Timer(server));
-        }
-    }
-
-    fn load(&self, server: usize, first: Index, last: Index, max_bytes: usize) -> Vec<Entry> {
-        let mut bytes = 0;
-        let stored = &self.disks[server][first.0 as usize - 1..last.0 as usize];
-        let fits = |entry: &&Entry| {
-            bytes += entry.size_bytes();
-            bytes <= max_bytes.max(entry.size_bytes())
-        };
-        stored.iter().take_while(fits).cloned().collect()
+        self.state_bytes = state_bytes;
+        self.take_snapshot(n(1), data);
+        self.compact_log(n(1), self.leader().log().last_applied());
+        self.drain(n(1));
     }
 
     fn step(&mut self) {
         let ((at_us, _), event) = self.events.pop_first().expect("time goes on");
         self.now_us = at_us;
-        let now = Time(at_us);
-        let server = match event {
-            Event::Leaves { to, bytes } => {
-                self.links[to].waiting_bytes -= bytes;
-                return;
-            }
+        match event {
+            Event::Leaves { to, bytes } => self.links[to].waiting_bytes -= bytes,
             Event::Arrives(envelope) => {
-                let server = envelope.to.as_u64() as usize - 1;
-                self.nodes[server].step(now, envelope);
-                server
+                self.input(envelope.to, |node, now| node.step(now, envelope));
             }
-            Event::Written { server, token, then_send } => {
-                for envelope in then_send {
-                    self.send(envelope);
+            Event::JobDone(id, job) => {
+                self.complete(id, job);
+                self.drain(id);
+            }
+            Event::Timer(id) => {
+                if self.timers[position(id)] == at_us {
+                    self.timers[position(id)] = u64::MAX;
+                    self.input(id, Node::on_time);
                 }
-                self.nodes[server].on_persisted(now, token);
-                server
             }
-            Event::Loaded { server, to, entries } => {
-                self.nodes[server].on_entries_loaded(now, to, entries);
-                server
-            }
-            Event::Stored { server, last_included } => {
-                self.nodes[server].on_snapshot_chunk_stored(now, last_included);
-                server
-            }
-            Event::Installed { server, last_included } => {
-                self.nodes[server].on_snapshot_installed(now, last_included);
-                server
-            }
-            Event::Timer(server) => {
-                if self.timers[server] != at_us {
-                    return;
-                }
-                self.timers[server] = u64::MAX;
-                self.nodes[server].on_time(now);
-                server
-            }
-        };
-        self.drain(server);
+        }
     }
 
     /// Drops the oldest append or snapshot chunk that is in flight to the second server.
@@ -342,7 +296,7 @@ impl Rig {
             let value = self.value.clone();
             self.nodes[0].propose(Time(self.now_us), value).expect("the leader takes it");
         }
-        self.drain(0);
+        self.drain(n(1));
     }
 
     /// Proposes commands of `bytes` bytes in total, in batches, and runs until each batch is
