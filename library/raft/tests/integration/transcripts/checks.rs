@@ -8,8 +8,9 @@ use tenure_raft::{
     AppendReply, Configuration, Entry, Envelope, Index, Message, NodeId, Quorum, SnapshotReply,
     Term,
 };
+use tenure_raft_driver::Image;
 
-use super::disk::{Disk, Machine};
+use super::machine::Machine;
 
 /// The leaders, votes and committed entries so far, against which later events are checked, across
 /// crashes.
@@ -23,12 +24,12 @@ pub(crate) struct History {
 impl History {
     /// Checks a newly elected leader for Election Safety (at most one leader per term) and Leader
     /// Completeness (it has every committed entry).
-    pub(crate) fn on_leader(&mut self, id: NodeId, term: Term, log: &Disk) {
+    pub(crate) fn on_leader(&mut self, id: NodeId, term: Term, log: &Image) {
         let first = *self.leaders.entry(term).or_insert(id);
         assert_eq!(first, id, "Election Safety: term {term} has two leaders");
         for entry in self.committed.values() {
             assert!(
-                log.holds(entry),
+                holds(log, entry),
                 "Leader Completeness: {id} leads term {term} without {entry}"
             );
         }
@@ -39,10 +40,10 @@ impl History {
     /// `commit` must be on the disks of a quorum of it.
     pub(crate) fn on_commit(
         &mut self,
-        log: &Disk,
+        log: &Image,
         commit: Index,
         counted: Option<&Configuration>,
-        disks: &BTreeMap<NodeId, &Disk>,
+        disks: &BTreeMap<NodeId, &Image>,
     ) {
         for entry in log.entries.iter().filter(|entry| entry.id.index <= commit) {
             let first = self.committed.entry(entry.id.index).or_insert_with(|| entry.clone());
@@ -50,7 +51,7 @@ impl History {
         }
         let (Some(entry), Some(configuration)) = (log.entry(commit), counted) else { return };
         let durable = quorum_value(configuration, Quorum::Commit, |id| {
-            disks.get(&id).is_some_and(|disk| disk.holds(entry))
+            disks.get(&id).is_some_and(|disk| holds(disk, entry))
         });
         assert!(durable, "{entry} is committed without being on the disks of a quorum");
     }
@@ -71,7 +72,7 @@ impl History {
     /// Checks an outgoing message: the state on which it depends must be on the sender's disk
     /// (paper figure 2), and it must not grant a second vote in a term, even after a crash (paper
     /// §5.2).
-    pub(crate) fn on_message(&mut self, envelope: &Envelope, disk: &Disk) {
+    pub(crate) fn on_message(&mut self, envelope: &Envelope, disk: &Image) {
         let Envelope { from, to, term, message } = envelope;
         let durable_term = disk.hard_state.current_term;
         assert!(*term <= durable_term, "{envelope}: its term is not yet on disk");
@@ -118,9 +119,14 @@ impl History {
     }
 }
 
+/// Whether the entry, with the same payload, is in a disk's log, or is covered by its snapshot.
+fn holds(disk: &Image, entry: &Entry) -> bool {
+    entry.id.index <= disk.snapshot.last_included.index || disk.entry(entry.id.index) == Some(entry)
+}
+
 /// Checks Log Matching: two logs with an entry of the same index and term are identical up to that
 /// entry.
-pub(crate) fn check_log_matching(logs: &[Disk]) {
+pub(crate) fn check_log_matching(logs: &[Image]) {
     for (position, one) in logs.iter().enumerate() {
         for other in &logs[position + 1..] {
             let agree =

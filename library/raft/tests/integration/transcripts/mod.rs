@@ -8,7 +8,7 @@
 
 mod checks;
 mod commands;
-mod disk;
+mod machine;
 mod notation;
 mod rig;
 mod runner;

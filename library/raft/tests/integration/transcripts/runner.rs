@@ -4,8 +4,9 @@ use std::error::Error;
 
 use goldenscript::Context;
 use tenure_raft::{
-    Configuration, Effect, Envelope, Index, Message, NodeId, Options, Payload, RoleKind, Term, Time,
+    Configuration, Envelope, Index, Message, NodeId, Options, Payload, RoleKind, Term, Time,
 };
+use tenure_raft_driver::{Driver, Job};
 
 use super::commands::Command;
 use super::notation;
@@ -87,14 +88,14 @@ impl Runner {
             Command::Persist(id, count) => rig.persist(node_id(*id)?, count.unwrap_or(1)),
             Command::MergeWrites(id) => rig.merge_writes(node_id(*id)?),
             Command::ReleaseDisk(id) => rig.release_disk(node_id(*id)?),
-            Command::Snapshot(id) => rig.take_snapshot(node_id(*id)?),
+            Command::Snapshot(id) => rig.snapshot(node_id(*id)?),
             Command::Compact(id, through) => {
                 rig.compact(node_id(*id)?, Index(through.unwrap_or(u64::MAX)));
             }
             Command::HoldChunks(id) => rig.server(node_id(*id)?).chunks_held = true,
-            Command::Load(id) => rig.load(node_id(*id)?, 1),
+            Command::Load(id) => rig.finish(node_id(*id)?, &[Job::LoadChunk]),
             Command::HoldSnapshots(id) => rig.server(node_id(*id)?).snapshots_held = true,
-            Command::Store(id) => rig.store(node_id(*id)?, 1),
+            Command::Store(id) => rig.finish(node_id(*id)?, Job::RECEIVING),
             Command::Damage(id) => self.damage(node_id(*id)?)?,
 
             Command::Status(id) => self.for_each(*id, Self::status)?,
@@ -145,7 +146,7 @@ impl Runner {
 
     fn server(&mut self, id: NodeId, settings: &[(String, String)]) -> Done {
         self.rig.crash(id);
-        let disk = &mut self.rig.server(id).disk;
+        let disk = &mut self.rig.server(id).io.disk;
         for (key, value) in settings {
             match key.as_str() {
                 "terms" => disk.entries = notation::entries_of_terms(value)?,
@@ -317,13 +318,10 @@ impl Runner {
     // ---- Disks ----------------------------------------------------------------------------------
 
     fn damage(&mut self, id: NodeId) -> Done {
-        let arriving = self.rig.server(id).arriving.pop_front();
-        let Some(Effect::InstallSnapshot(snapshot) | Effect::StoreSnapshotChunk { snapshot, .. }) =
-            arriving
-        else {
+        if !self.rig.damage_snapshot(id) {
             return Err("no chunk and no complete snapshot waits".into());
-        };
-        self.rig.input(id, |node, now| node.on_snapshot_damaged(now, snapshot.last_included));
+        }
+        self.rig.drain(id);
         Ok(())
     }
 
