@@ -3,8 +3,9 @@
 
 use tenure_raft::{
     AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, HardState, Index, Learner,
-    Message, NodeId, Payload, Restored, Term, Voters,
+    Message, NodeId, Payload, Term, Voters,
 };
+use tenure_raft_driver::Image;
 
 use super::server::{Input, Output, Server};
 
@@ -16,7 +17,7 @@ const MAX_ARRIVALS_DURING_WRITE: u8 = 1;
 pub struct Scenario {
     /// The scenario's name. A scenario whose name ends in `-small` takes a second at most.
     pub name: &'static str,
-    pub(super) disks: Vec<Restored>,
+    pub(super) disks: Vec<Image>,
     /// The servers whose writes take time, so that they can crash or receive messages before a
     /// write is durable.
     slow_disks: &'static [usize],
@@ -58,16 +59,16 @@ fn voters(numbers: &[u64]) -> Configuration {
 
 /// Creates the durable state of a server in a cluster of three, with the current term `term` and
 /// one entry for each of `entry_terms`.
-fn disk(term: u64, entry_terms: &[u64]) -> Restored {
+fn disk(term: u64, entry_terms: &[u64]) -> Image {
     let entry = |(index, &term)| Entry {
         id: EntryId::new(Index(index), Term(term)),
         time: ClusterTime(0),
         payload: Payload::Empty,
     };
-    Restored {
+    Image {
         hard_state: HardState { current_term: Term(term), voted_for: None },
         entries: (1..).zip(entry_terms).map(entry).collect(),
-        ..Restored::bootstrap(voters(&[1, 2, 3]))
+        ..Image::new(voters(&[1, 2, 3]))
     }
 }
 
@@ -111,7 +112,7 @@ impl Scenario {
         // n4 replaces n2 and n3, so that the old and the new majority can be disjoint.
         let change = || allow(1, Change(voters(&[1, 4])), &[1]);
         let joint = |scenario| Scenario {
-            disks: [vec![disk(0, &[]); 3], vec![Restored::default()]].concat(),
+            disks: [vec![disk(0, &[]); 3], vec![Image::default()]].concat(),
             ..led(scenario)
         };
         let rivals = || vec![allow(1, Timeout, &[1]), allow(1, Timeout, &[3])];
@@ -209,14 +210,12 @@ impl Scenario {
             Configuration { voters, ..Configuration::default() }
         };
         // n4 stands for two voters of five, which keeps the search small.
-        let of_five = |disk| Restored {
-            snapshot: Restored::bootstrap(weighted(&[1, 1, 1, 2])).snapshot,
-            ..disk
-        };
+        let of_five =
+            |disk| Image { snapshot: Image::new(weighted(&[1, 1, 1, 2])).snapshot, ..disk };
         let with_learner = || {
             let mut configuration = voters(&[1, 2, 3]);
             configuration.learners.extend(NodeId::new(4).map(|id| (id, Learner::Waits)));
-            vec![Restored::bootstrap(configuration); 4]
+            vec![Image::new(configuration); 4]
         };
         let crash = || vec![write(), allow(1, Crash, &[1, 2]), timeout(&[3])];
         vec![
@@ -245,7 +244,7 @@ impl Scenario {
             },
             // With five voters, n2 needs a third voter to tell whether n1 is deposed.
             Scenario {
-                disks: vec![Restored::bootstrap(voters(&[1, 2, 3, 4, 5])); 5],
+                disks: vec![Image::new(voters(&[1, 2, 3, 4, 5])); 5],
                 cut: &[(1, 3), (1, 4), (1, 5), (2, 4), (2, 5), (3, 4)],
                 ..new("early-read-of-five", 2, vec![timeout(&[5]), allow(2, Read, &[2])])
             },
@@ -304,11 +303,11 @@ impl Scenario {
     fn of_stale_notice() -> Scenario {
         let mut configuration = voters(&[1, 2, 3]);
         configuration.learners.extend(NodeId::new(4).map(|id| (id, Learner::Waits)));
-        let snapshot = Restored::bootstrap(configuration).snapshot;
+        let snapshot = Image::new(configuration).snapshot;
         let disks = [disk(1, &[1]), disk(1, &[]), disk(1, &[]), disk(1, &[1])];
         let allowances = vec![allow(2, Input::Timeout, &[1]), allow(1, Input::Timeout, &[3])];
         Scenario {
-            disks: disks.map(|disk| Restored { snapshot: snapshot.clone(), ..disk }).to_vec(),
+            disks: disks.map(|disk| Image { snapshot: snapshot.clone(), ..disk }).to_vec(),
             loses: |Envelope { from, to, term, message }| {
                 let route = (term.0, from.as_u64(), to.as_u64());
                 match message {

@@ -4,9 +4,9 @@ use std::fmt;
 
 use bytes::Bytes;
 use tenure_raft::{
-    Configuration, Effect, Entry, Envelope, Index, Message, Node, NodeId, Options, ReadId,
-    Restored, RoleKind, Time, Write, invariants,
+    Configuration, Entry, Envelope, Index, Message, Node, NodeId, Options, ReadId, RoleKind, Time,
 };
+use tenure_raft_driver::{Driver, Image, Job, NodeIo, Scheduler};
 
 /// An event that the model checker can apply to a server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -45,8 +45,7 @@ pub(super) struct Server {
     pub(super) node: Node,
     /// The node's log, including the entries that are not durable yet.
     pub(super) log: Vec<Entry>,
-    disk: Restored,
-    writes: Vec<Write>,
+    io: NodeIo,
     has_slow_disk: bool,
     /// Whether the node starts with early commit enabled.
     has_early_commit: bool,
@@ -74,128 +73,148 @@ impl Server {
     /// [`Input::Sync`]; otherwise they complete at once.
     pub(super) fn new(
         id: NodeId,
-        disk: Restored,
+        disk: Image,
         has_slow_disk: bool,
         has_early_commit: bool,
     ) -> Server {
-        let mut node = Node::new(id, options(), 0, disk.clone(), Time(0));
+        let mut node = Node::new(id, options(), 0, disk.restored(), Time(0));
         node.set_early_commit(Time(0), has_early_commit);
         let mut server = Server {
             node,
             log: disk.entries.clone(),
-            disk,
-            writes: Vec::new(),
+            io: NodeIo::new(disk),
             has_slow_disk,
             has_early_commit,
             arrivals_during_write: 0,
             now: Time(0),
             starts: 0,
         };
-        server.drain(&mut Output::default());
+        Transition { server: &mut server, output: Output::default() }.drain(id);
         server
     }
 
     /// Handles an input, and returns its effects; `None` if the input cannot happen in this state.
     pub(super) fn step(&mut self, input: &Input) -> Option<Output> {
-        let leads = self.node.role() == RoleKind::Leader;
-        let mut output = Output::default();
-        match input {
-            Input::Deliver(envelope) => self.deliver(envelope),
-            Input::Timeout if !leads && self.node.next_deadline() != Time::NEVER => {
-                self.wait_until(self.node.next_deadline());
-            }
-            Input::Heartbeat if leads => self.wait_until(self.node.next_deadline()),
-            Input::LoseQuorum if leads => {
-                self.wait_until(self.now.after(options().election_timeout_us));
-            }
-            Input::DisableEarlyCommit if leads => self.node.set_early_commit(self.now, false),
-            Input::Timeout | Input::Heartbeat | Input::LoseQuorum | Input::DisableEarlyCommit => {
-                return None;
-            }
-            Input::Propose => drop(self.node.propose(self.now, Bytes::from_static(b"x")).ok()?),
-            Input::Read => output.begun_read = Some(self.node.read_index(self.now).ok()?),
-            Input::Change(target) => {
-                self.node.change_membership(self.now, target, true).ok()?;
-            }
-            Input::Sync if self.writes.is_empty() => return None,
-            Input::Sync => self.sync(&mut output),
-            Input::Crash => {
-                self.starts += 1;
-                self.writes.clear();
-                (self.now, self.log) = (Time(0), self.disk.entries.clone());
-                self.node =
-                    Node::new(self.node.id(), options(), self.starts, self.disk.clone(), self.now);
-                self.node.set_early_commit(self.now, self.has_early_commit);
-            }
-        }
-        let was_writing = !self.writes.is_empty();
-        self.drain(&mut output);
+        let id = self.node.id();
+        let mut transition = Transition { server: self, output: Output::default() };
+        transition.begin(id, input)?;
+        let was_writing = transition.server.io.has(Job::Write);
+        transition.drain(id);
+        let output = transition.output;
         let is_arrival = matches!(input, Input::Deliver(_));
         self.arrivals_during_write =
             if was_writing { self.arrivals_during_write + u8::from(is_arrival) } else { 0 };
-        invariants::check(&self.node);
         Some(output)
     }
 
-    fn deliver(&mut self, envelope: &Envelope) {
-        // A follower refuses to vote for some time after a message from its leader. The model ends
-        // that period early, since a refusal is no different from a lost request.
-        let asks_for_vote =
-            matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. });
-        if let Some(leader) = self.node.leader_id()
-            && asks_for_vote
-            && envelope.term >= self.node.current_term()
-            && self.node.role() == RoleKind::Follower
-        {
-            self.node.on_unreachable(self.now, leader);
-        }
-        self.node.step(self.now, envelope.clone());
-    }
-
-    fn wait_until(&mut self, time: Time) {
-        self.now = self.now.max(time);
-        self.node.on_time(self.now);
-    }
-
-    fn sync(&mut self, output: &mut Output) {
-        let Write { hard_state, entries, token, then_send } = self.writes.remove(0);
-        self.disk.hard_state = hard_state.unwrap_or(self.disk.hard_state);
-        overwrite(&mut self.disk.entries, &entries);
-        output.sent.extend(then_send);
-        self.node.on_persisted(self.now, token);
-    }
-
-    fn drain(&mut self, output: &mut Output) {
-        while let Some(effect) = self.node.poll_effect() {
-            match effect {
-                Effect::Persist(write) => {
-                    overwrite(&mut self.log, &write.entries);
-                    self.writes.push(write);
-                    if !self.has_slow_disk {
-                        self.sync(output);
-                    }
-                }
-                Effect::Send(envelope) => output.sent.push(envelope),
-                Effect::Apply(entries) => {
-                    let last = entries.last().expect("a batch is not empty").id.index;
-                    output.applied.extend(entries);
-                    self.node.on_applied(self.now, last);
-                }
-                Effect::ReadReady { read, index } => output.ready_reads.push((read, index)),
-                Effect::ReadFailed { .. } | Effect::Event(_) => {}
-                effect => {
-                    panic!("the model has no snapshots, and all entries are in memory: {effect}")
-                }
-            }
-        }
-        self.node.reseed(0);
+    fn crash_and_restart(&mut self) {
+        self.io.crash(0);
+        self.starts += 1;
+        self.now = Time(0);
+        let restored = self.io.disk.restored();
+        self.node = Node::new(self.node.id(), options(), self.starts, restored, self.now);
+        self.node.set_early_commit(self.now, self.has_early_commit);
     }
 }
 
-fn overwrite(log: &mut Vec<Entry>, entries: &[Entry]) {
-    if let Some(first) = entries.first() {
-        log.truncate(first.id.index.0 as usize - 1);
-        log.extend_from_slice(entries);
+/// A server that is handling one input, and its output so far. The output is no part of the
+/// server's state.
+struct Transition<'a> {
+    server: &'a mut Server,
+    output: Output,
+}
+
+impl Transition<'_> {
+    /// Passes an input to the node, without executing the effects. Returns `None` if the input
+    /// cannot happen in this state.
+    fn begin(&mut self, id: NodeId, input: &Input) -> Option<()> {
+        let leads = self.server.node.role() == RoleKind::Leader;
+        let deadline = self.server.node.next_deadline();
+        match input {
+            Input::Deliver(envelope) => self.deliver(id, envelope),
+            Input::Timeout if !leads && deadline != Time::NEVER => self.wait_until(id, deadline),
+            Input::Heartbeat if leads => self.wait_until(id, deadline),
+            Input::LoseQuorum if leads => {
+                self.wait_until(id, self.now().after(options().election_timeout_us));
+            }
+            Input::DisableEarlyCommit if leads => {
+                self.call(id, |node, now| node.set_early_commit(now, false));
+            }
+            Input::Sync if self.server.io.has(Job::Write) => self.complete(id, Job::Write),
+            Input::Timeout
+            | Input::Heartbeat
+            | Input::LoseQuorum
+            | Input::DisableEarlyCommit
+            | Input::Sync => return None,
+            Input::Propose => {
+                self.call(id, |node, now| node.propose(now, Bytes::from_static(b"x"))).ok()?;
+            }
+            Input::Read => self.output.begun_read = Some(self.call(id, Node::read_index).ok()?),
+            Input::Change(target) => {
+                self.call(id, |node, now| node.change_membership(now, target, true)).ok()?;
+            }
+            Input::Crash => self.server.crash_and_restart(),
+        }
+        Some(())
+    }
+
+    fn deliver(&mut self, id: NodeId, envelope: &Envelope) {
+        // A follower refuses to vote for some time after a message from its leader. The model ends
+        // that period early, since a refusal is no different from a lost request.
+        let node = &self.server.node;
+        let asks_for_vote =
+            matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. });
+        if let Some(leader) = node.leader_id()
+            && asks_for_vote
+            && envelope.term >= node.current_term()
+            && node.role() == RoleKind::Follower
+        {
+            self.call(id, |node, now| node.on_unreachable(now, leader));
+        }
+        self.call(id, |node, now| node.step(now, envelope.clone()));
+    }
+
+    fn wait_until(&mut self, id: NodeId, time: Time) {
+        self.server.now = self.server.now.max(time);
+        self.call(id, Node::on_time);
+    }
+}
+
+impl Scheduler for Transition<'_> {
+    fn now(&self) -> Time {
+        self.server.now
+    }
+
+    fn node_and_io(&mut self, _: NodeId) -> (&mut Node, &mut NodeIo) {
+        (&mut self.server.node, &mut self.server.io)
+    }
+
+    fn send(&mut self, envelope: Envelope) {
+        self.output.sent.push(envelope);
+    }
+
+    fn schedule(&mut self, id: NodeId, job: Job) {
+        assert!(
+            !matches!(job, Job::LoadEntries | Job::LoadChunk | Job::StoreChunk | Job::Install),
+            "the model has no snapshots, and all entries are in memory: {job:?}"
+        );
+        let waits_for_sync = job == Job::Write && self.server.has_slow_disk;
+        if !waits_for_sync {
+            self.complete(id, job);
+        }
+    }
+
+    fn apply(&mut self, _: NodeId, entries: Vec<Entry>) {
+        self.output.applied.extend(entries);
+    }
+
+    fn on_read_ready(&mut self, _: NodeId, read: ReadId, index: Index) {
+        self.output.ready_reads.push((read, index));
+    }
+
+    fn on_drained(&mut self, _: NodeId) {
+        self.server.node.reseed(0);
+        self.server.log = self.server.io.disk_after_writes().entries;
     }
 }
 
