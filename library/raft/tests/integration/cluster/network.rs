@@ -4,27 +4,24 @@
 use std::collections::BTreeSet;
 
 use tenure_raft::{Envelope, Message, NodeId, Time};
+use tenure_random::Random;
 
-/// The simulation's seeded random number generator (SplitMix64), independent of the nodes' own.
+/// The simulation's seeded random numbers, which are independent of the nodes' own.
 #[derive(Clone, Debug)]
-pub(crate) struct Rng(u64);
+pub(crate) struct Rng(Random);
 
 impl Rng {
     pub(crate) fn new(seed: u64) -> Rng {
-        Rng(seed ^ 0x5eed_5eed_5eed_5eed)
+        Rng(Random::stream(seed, "test cluster"))
     }
 
     pub(crate) fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     /// Returns a random number from `low` to `high`, inclusive.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
-        low + self.next_u64() % (high - low + 1)
+        self.0.between(low, high)
     }
 
     pub(crate) fn percent(&mut self, chance: u64) -> bool {
