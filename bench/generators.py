@@ -1,4 +1,4 @@
-"""The load generators: two on stock clients of etcd, and `tenure bench`."""
+"""The load generators: one on etcd's stock Go client, and `tenure bench`."""
 
 from bench.rounds import parse_figures
 from tests.harness import programs
@@ -7,30 +7,21 @@ from tests.harness.processes import output
 
 
 def stock_program():
-    """Builds bench/stock, which uses the `etcd-client` crate."""
-    return programs.cargo("bench/stock", "stock", needs_protoc=True)
-
-
-def stock(cluster, *arguments):
-    """Runs bench/stock against all members, and returns its output."""
-    env = {"CERTIFICATES": cluster.certificates.directory} if cluster.certificates else {}
-    return output(stock_program(), cluster.endpoints, *arguments, env=env)
-
-
-def stock_load(cluster, kind, clients, seconds, value_bytes=256):
-    """Runs a closed loop of bench/stock. Returns its rate, and times per request in µs."""
-    text = stock(cluster, "load", kind, clients, value_bytes, seconds, cluster.pids)
-    return parse_figures(text, ["ops/s", "p50", "p99", "CPU", "event loop"])
-
-
-def go_client_program():
     """Builds bench/go-client, which uses etcd's Go client."""
     return programs.go("bench", "./go-client")
 
 
-def go_client(addresses, *arguments):
-    """Runs bench/go-client, and returns its output."""
-    return output(go_client_program(), addresses, *arguments)
+def stock(cluster, *arguments, member=None):
+    """Runs bench/go-client against all members, or against `member`, and returns its output."""
+    env = {"CERTIFICATES": cluster.certificates.directory} if cluster.certificates else {}
+    endpoints = member.url if member else cluster.endpoints
+    return output(stock_program(), endpoints, *arguments, env=env)
+
+
+def stock_load(cluster, kind, clients, seconds, value_bytes=256):
+    """Runs a closed loop of bench/go-client. Returns its rate, and times per request in µs."""
+    text = stock(cluster, "load", kind, clients, value_bytes, seconds, cluster.pids)
+    return parse_figures(text, ["ops/s", "p50", "p99", "CPU", "event loop"])
 
 
 def own_load(cluster, seconds, *arguments):

@@ -22,7 +22,6 @@ SHORT = "--rounds=1 --seconds=1"
 CASES = [
     case("audit", "audit --rounds=1", ["with the audit log", "without", "ratio"], "--seconds=1"),
     case("backup", "backup --rounds=1 --seconds=2", ["Tenure"]),
-    case("clients", f"clients {SHORT}", ["ops/s", "etcd", "ratio"]),
     case("compare", f"compare {SHORT}", COMPARED, "--only='put, 64'"),
     case("compare-slow-tls", f"compare {SHORT} --tls --delay-us=500 --only='put, 64'", COMPARED),
     case("cores", "cores", ["instructions an entry"]),

@@ -6,7 +6,7 @@ Three members serve etcd's Go client. Fails if the audit log loses a line.
 import re
 from functools import partial
 
-from bench.generators import go_client, go_client_program
+from bench.generators import stock_load, stock_program
 from bench.rounds import add_rounds, run_rounds
 from bench.servers import cpu_seconds
 from tests.harness.cluster import Cluster
@@ -19,7 +19,7 @@ def add_arguments(parser):
 
 
 def main(options):
-    go_client_program()
+    stock_program()
     measurements = [partial(measure, clients, options.seconds) for clients in (1, 256)]
     results = run_rounds(options.rounds, VARIANTS, *measurements)
     print(results.table(VARIANTS, baseline=PLAIN, heading="CPU time per put, µs"))
@@ -31,7 +31,7 @@ def measure(clients, seconds, sandbox, variant):
         for member in cluster.members:
             member.flags.append(f"--audit-log-path={sandbox.path}/audit-{member.name}")
     before = cpu_seconds(cluster.start())
-    go_client(cluster.addresses, "load", "put", clients, seconds)
+    stock_load(cluster, "put", clients, seconds)
     used = cpu_seconds(cluster) - before
     if variant == AUDITED:
         assert total(cluster, "tenure_audit_lost_lines_total") == 0, "the audit log has lost lines"

@@ -1,13 +1,13 @@
 """Throughput, latency and CPU time of nine loads, beside etcd.
 
-Three members of each system serve the `etcd-client` crate. A round takes three minutes.
+Three members of each system serve etcd's Go client. A round takes three minutes.
 """
 
 import sys
 from functools import partial
 from typing import NamedTuple
 
-from bench.generators import own_load, stock_load, stock_program
+from bench.generators import own_load, stock_load
 from bench.rounds import add_rounds, bold, positive, run_rounds, table
 from bench.servers import LARGE_QUOTA, OTHER_BUILD, SYSTEMS, add_other_build, new_cluster
 from tests.harness import programs
@@ -92,7 +92,8 @@ def add_delay(cluster, delay_us):
     strace += ["-e", f"inject=fsync,fdatasync:delay_exit={delay_us}"]
     for member in cluster.members:
         address = cluster.sandbox.address()
-        relay = [stock_program(), address, "relay", f"127.0.0.1:{member.peer_port}", delay_us]
+        relay = [programs.cargo("bench/stock", "stock", needs_protoc=True), address, "relay"]
+        relay += [f"127.0.0.1:{member.peer_port}", delay_us]
         cluster.sandbox.start(f"relay-{member.name}", *relay)
         member.peer_url = f"{cluster.scheme}://{address}"
         member.command = [*strace, *member.command]

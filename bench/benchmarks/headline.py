@@ -15,7 +15,7 @@ import time
 from functools import partial
 
 from bench.benchmarks import failover
-from bench.generators import go_client, go_client_program, stock, stock_load, stock_program
+from bench.generators import stock, stock_load, stock_program
 from bench.rounds import MIB, add_rounds, bold, run_rounds, table
 from bench.servers import SYSTEMS, etcd, new_cluster
 from tests.harness import programs
@@ -53,7 +53,7 @@ def add_arguments(parser):
 def main(options):
     if options.write and not SECTION.search(README.read_text()):
         sys.exit("README.md lacks the markers <!-- headline --> and <!-- /headline -->")
-    for build in (programs.tenure, etcd, go_client_program, stock_program):
+    for build in (programs.tenure, etcd, stock_program):
         build()
     medians = measure(options.rounds, options.seconds)
     report = f"{format_table(medians)}\n\n{describe_run(options.rounds)}"
@@ -75,13 +75,13 @@ def measure(rounds, seconds):
 
 def measure_requests(seconds, sandbox, system):
     cluster = new_cluster(sandbox, system).start()
-    go_client(cluster.addresses, "fill")
+    stock(cluster, "fill", 10_240, 256)
     # Two of three clients are at a follower. A random member would make the rounds differ.
-    follower = cluster.followers()[0].address
-    yield PUT_LATENCY, float(go_client(follower, "latency", "put", 1))
-    yield KEEP_ALIVE, float(go_client(follower, "latency", "keep-alive", 1))
-    yield READS, float(go_client(cluster.addresses, "load", "get", 256, seconds))
-    yield PUTS, float(go_client(cluster.addresses, "load", "put", 64, seconds))
+    follower = cluster.followers()[0]
+    yield PUT_LATENCY, float(stock(cluster, "latency", "put", 1, member=follower))
+    yield KEEP_ALIVE, float(stock(cluster, "latency", "keep-alive", 1, member=follower))
+    yield READS, stock_load(cluster, "get", 256, seconds)["ops/s"]
+    yield PUTS, stock_load(cluster, "put", 64, seconds)["ops/s"]
 
 
 def measure_kubernetes(seconds, sandbox, system):
@@ -99,9 +99,9 @@ def measure_state(sandbox, system):
     # The resident size would count etcd's mapped file, but not the cached files of Tenure.
     sizes = [member.process.memory_bytes("RssAnon") for member in cluster.members]
     yield MEMORY, statistics.mean(sizes) / MIB
-    follower = cluster.followers()[0].address
-    yield SNAPSHOT, float(go_client(follower, "snapshot"))
-    yield COMPACTION, float(go_client(follower, "compaction"))
+    follower = cluster.followers()[0]
+    yield SNAPSHOT, float(stock(cluster, "snapshot", member=follower))
+    yield COMPACTION, float(stock(cluster, "compaction", member=follower))
 
 
 def advantage(row, own, other):

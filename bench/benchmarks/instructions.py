@@ -9,7 +9,7 @@ import json
 import re
 import shutil
 
-from bench.generators import go_client, go_client_program
+from bench.generators import stock, stock_program
 from bench.rounds import logs_on_failure, table
 from tests.harness import programs
 from tests.harness.cluster import Cluster, server_command
@@ -65,14 +65,15 @@ def report(counts):
 def measure(sandbox):
     """Returns the counts of each load."""
     programs.debian("valgrind")
-    go_client_program()
+    stock_program()
     shutil.rmtree(PROFILES, ignore_errors=True)
     valgrind = ["valgrind", "--tool=callgrind", "--instr-atstart=no", "--compress-strings=no"]
     valgrind += [f"--callgrind-out-file={sandbox.path}/callgrind.%p", vgdb_prefix(sandbox)]
     cluster = Cluster(sandbox, 3, *FLAGS, command=[*valgrind, *server_command("tenure")]).start()
     # A request at a follower takes the longest path.
     follower = next(filter(is_follower, cluster.members))
-    go_client(follower.address, "fill")
+    # These puts create all 10,240 keys.
+    stock(cluster, "bursts", "put", 256, 40, member=follower)
     callgrind(cluster, "instrumentation", "on")
     return {
         f"{kind} in bursts of {burst}": count(cluster, follower, kind, burst, bursts)
@@ -97,7 +98,7 @@ def callgrind(cluster, *command):
 
 def count(cluster, follower, kind, burst, bursts):
     callgrind(cluster, "zero")
-    go_client(follower.address, "bursts", kind, burst, bursts)
+    stock(cluster, "bursts", kind, burst, bursts, member=follower)
     callgrind(cluster, "dump")
     directory = PROFILES / f"{kind}-{burst}"
     directory.mkdir(parents=True)

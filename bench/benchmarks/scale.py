@@ -64,7 +64,7 @@ def measure_fleet(options, sandbox, system):
 def measure_stalls(options, sandbox, system):
     cluster = start(options, sandbox, system, 3)
     keys = options.keys // 5
-    _, compaction, lists, deletion = map(float, stock(cluster, "stall", keys).split())
+    compaction, lists, deletion = map(float, stock(cluster, "stall", keys).split())
     yield f"longest put while {keys:,} keys are compacted, ms", compaction
     yield "while they are listed eight times", lists
     yield "while they are deleted at once", deletion

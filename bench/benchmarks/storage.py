@@ -12,7 +12,6 @@ from bench.servers import SYSTEMS, absolute_path, disk_mib, new_cluster, written
 from tests.harness.apiserver import ApiServer
 from tests.harness.cluster import Cluster, server_command
 from tests.harness.elections import no_election
-from tests.harness.processes import run
 from tests.harness.sandbox import Sandbox, repeating
 from tests.harness.waiting import eventually
 
@@ -130,7 +129,8 @@ def measure_large(options, sandbox):
     with no_election(cluster):
         peaks.clear()
         yield step("add a member", cluster.add)
-        yield step("list at the new member", run, stock_program(), cluster.members[-1].url, "list")
+        at_new_member = partial(stock, cluster, member=cluster.members[-1])
+        yield step("list at the new member", at_new_member, "list")
 
 
 def delete_half(cluster, keys):

@@ -1,137 +1,106 @@
-// A load generator that uses etcd's Go client, with the keys and the connections of bench/stock.
+// A load generator for any server of the etcd v3 API. It uses etcd's Go client, with eight
+// connections that go to the endpoints in turn.
 //
-//	go-client ENDPOINTS fill
-//	    puts all keys
-//	go-client ENDPOINTS load KIND CLIENTS SECONDS
-//	    runs a closed loop, and prints the requests per second
-//	go-client ENDPOINTS bursts KIND CLIENTS COUNT
-//	    sends COUNT bursts of one request per client, to the connections in turn
-//	go-client ENDPOINT latency KIND|keep-alive SECONDS
-//	    prints the median latency of one client, in ms
-//	go-client ENDPOINT compaction
+//	go-client ENDPOINTS COMMAND ARGUMENT…
+//
+// The commands are:
+//
+//	load KIND CLIENTS VALUE_BYTES SECONDS PIDS
+//	    runs a closed loop (see closedLoop), and prints ops/s and, in µs, p50, p99, and the total
+//	    and the event loop's CPU time per op
+//	gets KEYS SECONDS PIDS
+//	    reads random keys, and prints the CPU time per get, in µs
+//	bursts KIND CLIENTS COUNT
+//	    sends COUNT bursts of one request per client (see scatteredRequest)
+//	fleet CLIENTS RATE PIDS
+//	    lists and watches with many clients (see fleet)
+//	latency KIND|keep-alive SECONDS
+//	    prints the median latency of one client, in ms (see scatteredRequest)
+//	compaction
 //	    compacts the history, and prints the latency of the slowest put meanwhile, in ms
-//	go-client ENDPOINT snapshot
+//	stall KEYS
+//	    prints the latencies of the slowest puts beside large operations (see stall)
+//	snapshot
 //	    downloads a snapshot, and prints the time in ms
+//	fill KEYS VALUE_BYTES|FILE
+//	    puts random values, or variants of the pods in a captured history
+//	list
+//	    reads the filled keys, and prints their count and the bytes of their values
+//	capture FILE
+//	    saves every put of the history
+//	replay FILE
+//	    repeats the saved puts
 //
-// KIND is put, get, txn (compare-and-put) or mixed (80% gets and 20% puts).
+// PIDS are the servers' process ids, separated by commas. If CERTIFICATES names a directory with
+// ca.crt, leaf.crt and leaf.key, the clients connect with mutual TLS. Any error ends the program.
 package main
 
 import (
-	"context"
-	"crypto/rand"
 	"fmt"
 	"log"
 	"os"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
-
-	etcd "go.etcd.io/etcd/client/v3"
 )
 
-const (
-	connections = 8
-	keys        = 10_240
-	valueBytes  = 256
-	// A prime that scatters consecutive requests over all keys, in the same way in every run.
-	stride = 7919
-)
+const usage = "usage: see bench/go-client/main.go"
 
-// The number of requests that have begun.
-var requests atomic.Int64
-
-func must[T any](value T, err error) T {
+func check(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
 	return value
 }
 
-func keyName(index int) string {
-	return fmt.Sprintf("/registry/pods/namespace-%04d/pod-%09d", index/1000, index)
-}
-
-func randomValue() string {
-	value := make([]byte, valueBytes)
-	must(rand.Read(value))
-	return string(value)
-}
-
-// Sends the next request, and waits for its response.
-func request(kv etcd.KV, kind string) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	number := requests.Add(1)
-	key := keyName(int(number * stride % keys))
-	switch {
-	case kind == "put" || kind == "mixed" && number%5 == 0:
-		must(kv.Put(ctx, key, randomValue()))
-	case kind == "get" || kind == "mixed":
-		if must(kv.Get(ctx, key)).Count != 1 {
-			log.Fatal("a key is missing: run fill first")
-		}
-	case kind == "txn":
-		txn := kv.Txn(ctx).If(etcd.Compare(etcd.ModRevision(key), ">", 0))
-		if !must(txn.Then(etcd.OpPut(key, randomValue())).Else(etcd.OpGet(key)).Commit()).Succeeded {
-			log.Fatal("a key is missing: run fill first")
-		}
-	default:
-		log.Fatalf("unknown load %s", kind)
-	}
-}
-
-func concurrently(clients int, run func(client int)) {
-	var group sync.WaitGroup
-	for client := range clients {
-		group.Go(func() { run(client) })
-	}
-	group.Wait()
-}
-
-func load(kvs []etcd.KV, kind string, clients, seconds int) {
-	start := time.Now()
-	concurrently(clients, func(client int) {
-		for time.Since(start).Seconds() < float64(seconds) {
-			request(kvs[client%connections], kind)
-		}
-	})
-	fmt.Printf("%.0f\n", float64(requests.Load())/time.Since(start).Seconds())
-}
-
-func bursts(kvs []etcd.KV, kind string, clients, count int) {
-	for burst := range count {
-		concurrently(clients, func(int) { request(kvs[burst%connections], kind) })
-	}
-}
-
-func connect(endpoints []string) (kvs []etcd.KV) {
-	for number := range connections {
-		config := etcd.Config{Endpoints: []string{endpoints[number%len(endpoints)]}}
-		kvs = append(kvs, must(etcd.New(config)))
-	}
-	return kvs
-}
-
 func main() {
-	kvs := func() []etcd.KV { return connect(strings.Split(os.Args[1], ",")) }
-	client := func() *etcd.Client { return must(etcd.NewFromURL(os.Args[1])) }
-	number := func(argument int) int { return must(strconv.Atoi(os.Args[argument])) }
+	if len(os.Args) < 3 {
+		log.Fatal(usage)
+	}
+	run(strings.Split(os.Args[1], ","), os.Args[2], os.Args[3:])
+}
+
+func run(endpoints []string, command string, arguments []string) {
+	is := func(name string, count int) bool { return command == name && len(arguments) == count }
+	number := func(at int) int { return must(strconv.Atoi(arguments[at])) }
+	seconds := func(at int) time.Duration { return time.Duration(number(at)) * time.Second }
+	pids := func(at int) []string { return strings.Split(arguments[at], ",") }
+	all := func() pool { return connectPool(endpoints, connections) }
 	switch {
-	case len(os.Args) == 3 && os.Args[2] == "fill":
-		bursts(kvs(), "put", 256, keys/256)
-	case len(os.Args) == 6 && os.Args[2] == "load":
-		load(kvs(), os.Args[3], number(4), number(5))
-	case len(os.Args) == 6 && os.Args[2] == "bursts":
-		bursts(kvs(), os.Args[3], number(4), number(5))
-	case len(os.Args) == 5 && os.Args[2] == "latency":
-		printMilliseconds(medianLatency(client(), os.Args[3], number(4)))
-	case len(os.Args) == 3 && os.Args[2] == "compaction":
-		printMilliseconds(slowestPutDuringCompaction(client()))
-	case len(os.Args) == 3 && os.Args[2] == "snapshot":
-		printMilliseconds(snapshotTime(client()))
+	case is("load", 5):
+		load := closedLoop{kind: arguments[0], clients: number(1), valueBytes: number(2)}
+		load.run(all(), seconds(3), pids(4))
+	case is("gets", 3):
+		randomGets(all(), number(0), seconds(1), pids(2))
+	case is("bursts", 3):
+		bursts(all(), arguments[0], number(1), number(2))
+	case is("fleet", 3):
+		fleet(all(), connectPool(endpoints, number(0)), number(1), pids(2))
+	case is("latency", 2):
+		fmt.Println(milliseconds(medianLatency(connect(endpoints[0]), arguments[0], seconds(1))))
+	case is("compaction", 0):
+		fmt.Println(milliseconds(slowestPutDuringCompaction(connect(endpoints[0]))))
+	case is("stall", 1):
+		stall(all(), connectPool(endpoints, len(endpoints)), number(0))
+	case is("snapshot", 0):
+		fmt.Println(milliseconds(snapshotTime(connect(endpoints[0]))))
+	case is("fill", 2):
+		if size, err := strconv.Atoi(arguments[1]); err == nil {
+			fill(all(), number(0), randomValues(size))
+		} else {
+			fill(all(), number(0), podVariants(arguments[1]))
+		}
+	case is("list", 0):
+		fmt.Println(list(connect(endpoints[0]), 0))
+	case is("capture", 1):
+		capture(connect(endpoints[0]), arguments[0])
+	case is("replay", 1):
+		putAll(all(), captured(arguments[0]))
 	default:
-		log.Fatal("usage: see bench/go-client/main.go")
+		log.Fatal(usage)
 	}
 }
