@@ -87,13 +87,13 @@ def measure(options, workload, sandbox, system):
 def add_delay(cluster, delay_us):
     """Delays each member's peer messages with a relay, and its fsyncs with strace."""
     programs.debian("strace")
+    relay_program = programs.cargo("bench/relay", "relay")
     # With -D, the member keeps the id of the process that we start.
     strace = "strace -D -f --seccomp-bpf -qqq -o /dev/null -e trace=fsync,fdatasync".split()
     strace += ["-e", f"inject=fsync,fdatasync:delay_exit={delay_us}"]
     for member in cluster.members:
         address = cluster.sandbox.address()
-        relay = [programs.cargo("bench/stock", "stock", needs_protoc=True), address, "relay"]
-        relay += [f"127.0.0.1:{member.peer_port}", delay_us]
+        relay = [relay_program, address, f"127.0.0.1:{member.peer_port}", delay_us]
         cluster.sandbox.start(f"relay-{member.name}", *relay)
         member.peer_url = f"{cluster.scheme}://{address}"
         member.command = [*strace, *member.command]

@@ -1,4 +1,10 @@
 //! A TCP relay that delays all traffic, to simulate a longer network path.
+//!
+//! ```text
+//! relay ADDRESS TARGET DELAY_US
+//! ```
+
+#![forbid(unsafe_code)]
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -6,11 +12,19 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::Result;
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [address, target, delay_us] = &arguments[..] else {
+        return Err("usage: relay ADDRESS TARGET DELAY_US".into());
+    };
+    run(address, target, Duration::from_micros(delay_us.parse()?))
+}
 
 /// Relays connections from `address` to `target` until the process is killed. `delay` applies to
 /// each direction.
-pub fn run(address: &str, target: &str, delay: Duration) -> Result<()> {
+fn run(address: &str, target: &str, delay: Duration) -> Result<()> {
     for near in TcpListener::bind(address)?.incoming() {
         let near = near?;
         let Ok(far) = TcpStream::connect(target) else { continue };
