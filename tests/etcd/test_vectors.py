@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.harness import programs
+from tests.etcd.vectors import record
 from tests.harness.processes import ROOT, run
 
 VECTORS = sorted((ROOT / "server/store/tests/vectors").iterdir())
@@ -13,6 +13,5 @@ VECTORS = sorted((ROOT / "server/store/tests/vectors").iterdir())
 def test_etcd_still_gives_the_recorded_responses(sandbox, vector):
     """Replaying a test vector of the store at etcd reproduces the file."""
     replayed = sandbox.path / "replayed"
-    record = programs.go("tests", "./etcd/record")
-    run(record, "-etcd", programs.etcd(), "-replay", vector, "-out", replayed)
+    record(sandbox, "-replay", vector, "-out", replayed)
     run("diff", vector, replayed)

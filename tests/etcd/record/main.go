@@ -1,9 +1,5 @@
 // Record runs operations on a real etcd and records its responses as test vectors, against which
-// server/store is tested.
-//
-//	cd tests/etcd && go build -o bin/ go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/server/v3 ./record
-//	bin/record -etcd bin/server -random 42 -steps 1000 -out ../../server/store/tests/vectors/random_42
-//	bin/record -etcd bin/server -replay ../../server/store/tests/vectors/transactions_within_transactions
+// server/store is tested. tests/etcd/vectors.py starts etcd, and runs this program.
 //
 // A vector file has a line for each operation, followed by a line with the response, which begins
 // with "> ". Lines that begin with # are kept. Replaying a file ignores its responses and writes
@@ -21,12 +17,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// maxTxnOps is etcd's limit on operations per transaction. It is low, so that short transactions
-// exceed it, and must equal the limit in server/store/tests/integration/vectors.rs.
-const maxTxnOps = 8
-
 func main() {
-	binary := flag.String("etcd", "bin/server", "the etcd server to ask")
+	address := flag.String("address", "", "the client address of a new etcd, as host:port")
 	replay := flag.String("replay", "", "a vector file whose operations are run again")
 	random := flag.Uint64("random", 0, "the seed of random operations")
 	steps := flag.Int("steps", 1000, "how many random operations")
@@ -36,12 +28,8 @@ func main() {
 		*out = *replay
 	}
 
-	directory, err := os.MkdirTemp("", "record-*.etcd")
-	check(err)
-	defer os.RemoveAll(directory)
-	etcd := &server{binary: *binary, directory: directory, maxTxnOps: maxTxnOps}
-	check(etcd.start())
-	defer etcd.stop()
+	etcd := &server{address: *address}
+	check(etcd.connect())
 
 	vector := &vector{etcd: etcd}
 	if *replay != "" {
@@ -135,8 +123,7 @@ func (v *vector) ask(w *words) (string, error) {
 		return renderHashKV(r), nil
 	case "restart":
 		// A restart clears etcd's cache of the hashes that its compactions have computed.
-		check(v.etcd.stop())
-		check(v.etcd.start())
+		check(v.etcd.restart())
 		return "restart", nil
 	default:
 		panic(fmt.Sprintf("%q is no operation", kind))

@@ -7,7 +7,7 @@ use tenure_store::Limits;
 
 use crate::common::{Machine, parse};
 
-/// The limits with which etcd was recorded: `maxTxnOps` in `tests/etcd/record/main.go`.
+/// The limits with which etcd was recorded: `MAX_TXN_OPS` in `tests/etcd/vectors.py`.
 const LIMITS: Limits = Limits { max_txn_ops: 8 };
 
 /// Replays a file and counts the responses that were compared.
