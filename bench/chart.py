@@ -1,4 +1,4 @@
-"""The chart of README.md: the factor by which Tenure or etcd is better, for each figure."""
+"""The charts of the benchmarks: the ratios in README.md, and the growth of the request shapes."""
 
 import math
 from typing import NamedTuple
@@ -18,9 +18,10 @@ THEMES = {
     "light": Theme(text="#1f2328", grid="#e1e6eb", tenure="#0a58ca", etcd="#b45309"),
     "dark": Theme(text="#e6edf3", grid="#2a313c", tenure="#58a6ff", etcd="#f0a04b"),
 }
+GROWTH_COLUMNS = 5
 
 
-def draw(advantages, theme, path):
+def draw_advantages(advantages, theme, path):
     """Draws a bar for each name in `advantages`. A factor above 1 means that Tenure is better."""
     # The fixed salt and the missing date make the file depend only on the figures.
     style = {"svg.hashsalt": "tenure", "font.size": 10, "text.color": theme.text}
@@ -53,3 +54,19 @@ def draw_axes(axes, theme, left, right):
     heading = {"transform": axes.get_xaxis_transform(), "weight": "bold", "va": "bottom"}
     axes.text(-0.06, 1.01, "← etcd is better", color=theme.etcd, ha="right", **heading)
     axes.text(0.06, 1.01, "Tenure is better →", color=theme.tenure, **heading)
+
+
+def draw_growth(times, path):
+    """Draws a small plot for each name. `times[name][size]` has Tenure's and its peer's time."""
+    theme = THEMES["light"]
+    rows = math.ceil(len(times) / GROWTH_COLUMNS)
+    figure = Figure(figsize=(2.4 * GROWTH_COLUMNS, 0.4 + 1.6 * rows), layout="constrained")
+    for number, (name, by_size) in enumerate(times.items(), start=1):
+        axes = figure.add_subplot(rows, GROWTH_COLUMNS, number)
+        axes.set_prop_cycle(color=[theme.tenure, theme.etcd])
+        lines = axes.plot(list(by_size), list(by_size.values()), marker="o")
+        axes.set(title=name, xticks=list(by_size), xlim=(0, None), ylim=(0, None))
+        axes.spines[["top", "right"]].set_visible(False)
+    figure.suptitle("CPU time in ms, at N/4 and N")
+    figure.legend(lines, ["Tenure", "its peer"], loc="outside upper right", ncols=2)
+    figure.savefig(path)

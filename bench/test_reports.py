@@ -1,7 +1,7 @@
 """Tests of the arithmetic and the formats of the reports, with made-up figures."""
 
-from bench.benchmarks import headline
-from bench.rounds import cell, run_rounds
+from bench.benchmarks import headline, shapes
+from bench.rounds import Results, cell, run_rounds
 from bench.servers import SYSTEMS
 
 
@@ -38,3 +38,22 @@ def test_the_headline_replaces_only_its_section(sandbox):
     headline.write(readme, medians, report)
     assert readme.read_text() == f"{before}{headline.PICTURE}\n\n{report}{after}"
     assert {it.name for it in images.iterdir()} == {"headline-light.svg", "headline-dark.svg"}
+
+
+def test_a_shape_is_judged_at_its_larger_size(sandbox):
+    """The table of the shapes marks a missed target, and their chart has a plot for each."""
+    targets = {"met": 1.0, "slow": 0.8, "free": 0}
+    listed = [shapes.Shape(name, (10, 40), target, "N keys") for name, target in targets.items()]
+    results = Results()
+    for name in targets:
+        results.add(shapes.OWN, {(name, 10, shapes.CPU): 40, (name, 40, shapes.CPU): 90})
+        results.add(shapes.OWN, {(name, 40, shapes.WRITTEN): 7})
+        results.add(shapes.PEER, {(name, 10, shapes.CPU): 20, (name, 40, shapes.CPU): 100})
+    assert shapes.format_table(listed, results).splitlines()[2:] == [
+        "| `met` | N keys | 40 | 90 | 100 | 0.90 | 1 | 2 | 7 |",
+        "| `slow` | N keys | 40 | 90 | 100 | 0.90 | 0.8, **missed** | 2 | 7 |",
+        "| `free` | N keys | 40 | 90 | 100 | 0.90 | exempt | 2 | 7 |",
+    ]
+    path = sandbox.path / "shapes.svg"
+    shapes.draw(listed, results, path)
+    assert path.read_text().count('id="axes_') == len(targets)

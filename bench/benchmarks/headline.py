@@ -139,5 +139,6 @@ def write(readme, medians, report):
 
     advantages = {re.sub(", (ms|MiB)$", "", row): advantage(row, *medians[row]) for row in medians}
     for name, theme in chart.THEMES.items():
-        chart.draw(advantages, theme, readme.parent / f"docs/images/headline-{name}.svg")
+        path = readme.parent / f"docs/images/headline-{name}.svg"
+        chart.draw_advantages(advantages, theme, path)
     readme.write_text(SECTION.sub(lambda _: f"\n{PICTURE}\n\n{report}\n", readme.read_text()))

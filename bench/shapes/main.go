@@ -1,8 +1,7 @@
 // Shapes measures the servers' CPU time for many shapes of requests, with the stock Go clients.
 //
-//	shapes list etcd|zookeeper             prints the name and the two sizes of each shape
+//	shapes list etcd|zookeeper             prints each name, its sizes, target and description
 //	shapes run NAME SIZE ENDPOINTS PIDS    prints the CPU time in ms, and the kB written to disk
-//	shapes report CHART.svg                turns the results on stdin into a table and a chart
 package main
 
 import (
@@ -101,13 +100,11 @@ func main() {
 	switch os.Args[1] {
 	case "list":
 		for _, it := range map[string][]shape{"etcd": etcdShapes, "zookeeper": zooKeeperShapes}[os.Args[2]] {
-			fmt.Println(it.name, it.size/growth, it.size)
+			fmt.Println(it.name, it.size/growth, it.size, it.target, it.what)
 		}
 	case "run":
 		endpoints = strings.Split(os.Args[4], ",")
 		at := slices.IndexFunc(all, func(it shape) bool { return it.name == os.Args[2] })
 		measure(all[at], must(strconv.Atoi(os.Args[3])), strings.Split(os.Args[5], ","))
-	case "report":
-		report(all, os.Args[2])
 	}
 }
