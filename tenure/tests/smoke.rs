@@ -3,12 +3,9 @@
 
 #![forbid(unsafe_code)]
 
-#[path = "end_to_end/ports.rs"]
-mod ports;
-
 use std::time::{Duration, Instant};
 
-use tenure_launcher::{Process, command};
+use tenure_launcher::{Process, command, free_ports};
 
 const TENURE: &str = env!("CARGO_BIN_EXE_tenure");
 
@@ -31,7 +28,7 @@ fn run_client(port: u16, arguments: &[&str]) -> String {
 #[test]
 fn a_put_at_one_member_is_read_at_the_others() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let port = ports::free_ports(9);
+    let port = free_ports(9);
     let mut dev = command(TENURE);
     dev.args(["dev", "--base-port", &port.to_string(), "--data"]);
     dev.arg(directory.path().join("data"));

@@ -4,6 +4,8 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod free_ports;
+
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -12,6 +14,8 @@ use std::{env, io};
 
 pub use rustix::process::Signal;
 use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, waitid};
+
+pub use self::free_ports::free_ports;
 
 /// Creates a command for `program` that has no standard input, and does not inherit the environment
 /// variables that configure a server or a client.

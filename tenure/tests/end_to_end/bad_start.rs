@@ -3,8 +3,9 @@
 use std::net::TcpListener;
 use std::process::Output;
 
+use tenure_launcher::free_ports;
+
 use crate::cluster::Cluster;
-use crate::ports::free_ports;
 use crate::process::tenure;
 
 /// Runs `serve` with invalid flags, asserts exit code 2, and returns its standard error.

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
+use tenure_launcher::free_ports;
 
 use crate::cluster::Cluster;
 use crate::metrics::Scrape;
-use crate::ports::free_ports;
 use crate::tls::{encrypted, files};
 
 const EXPIRY: &str = "tenure_certificate_expiry_timestamp_seconds";

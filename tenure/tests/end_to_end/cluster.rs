@@ -10,13 +10,12 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
-use tenure_launcher::member_flags;
+use tenure_launcher::{free_ports, member_flags};
 use tenure_server::Config;
 
 use crate::client::Client;
 use crate::in_process::{Simulated, Task, url};
 use crate::metrics::Scrape;
-use crate::ports::free_ports;
 use crate::process::{Process, tenure};
 use crate::{POLL_INTERVAL, eventually};
 

@@ -8,11 +8,10 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tenure_launcher::Signal;
+use tenure_launcher::{Signal, free_ports};
 
 use crate::client::Client;
 use crate::members::ask;
-use crate::ports::free_ports;
 use crate::process::{Process, tenure};
 use crate::rollback::copy;
 use crate::{eventually, http};

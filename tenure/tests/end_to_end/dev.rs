@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use rustix::process::Signal;
+use tenure_launcher::free_ports;
 
 use crate::client::Client;
 use crate::eventually;
-use crate::ports::free_ports;
 use crate::process::{Process, tenure};
 
 struct Dev {

@@ -7,10 +7,10 @@ use std::thread;
 
 use simple_dns::rdata::{RData, SRV};
 use simple_dns::{CLASS, Name, Packet, RCODE, ResourceRecord};
+use tenure_launcher::free_ports;
 
 use crate::cluster::Cluster;
 use crate::eventually;
-use crate::ports::free_ports;
 use crate::process::{Process, tenure};
 
 const MEMBERS: &str = "_etcd-server._tcp.a.test";

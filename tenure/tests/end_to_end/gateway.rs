@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tenure_launcher::free_ports;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::cluster::Cluster;
 use crate::http::get;
-use crate::ports::free_ports;
 use crate::process::peak_resident_bytes;
 
 async fn begin(port: u16, method: &str, path: &str, headers: &str, body: &str) -> TcpStream {

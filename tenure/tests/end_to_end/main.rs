@@ -62,7 +62,6 @@ mod overload;
 mod passwords;
 mod pings;
 mod placement;
-mod ports;
 mod process;
 mod quotas;
 #[cfg(feature = "lab")]

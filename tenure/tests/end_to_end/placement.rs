@@ -11,6 +11,7 @@ use tenure_api::pb::etcdserverpb::{
     RangeRequest,
 };
 use tenure_api::priority::SET_PRIORITY;
+use tenure_launcher::free_ports;
 use tokio::time::sleep;
 use tonic::{Code, Request, Status};
 
@@ -18,7 +19,6 @@ use crate::client::stream_channel;
 use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
 use crate::commands::tenure_at;
 use crate::eventually;
-use crate::ports::free_ports;
 use crate::process::tenure;
 use crate::zookeeper::{self, Session};
 

@@ -4,9 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use tenure_launcher::free_ports;
+
 use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
 use crate::members::{REMOVED, add, ask, endpoint, id_of};
-use crate::ports::free_ports;
 use crate::process::tenure;
 use crate::{eventually, http};
 

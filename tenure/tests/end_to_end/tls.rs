@@ -473,7 +473,7 @@ async fn the_zookeeper_port_has_its_own_demand_for_certificates() {
     authority.issue("admin", "admin", 2);
     Authority::new(directory, "other").issue("foreign", "admin", 3);
     let mut cluster = Cluster::new(1, &["--client-cert-auth", "--zookeeper-client-auth=want"]);
-    let address = format!("127.0.0.1:{}", crate::ports::free_ports(1));
+    let address = format!("127.0.0.1:{}", tenure_launcher::free_ports(1));
     let etcd_url = format!("https://127.0.0.1:{}", cluster.members[0].client_port);
     let mut command = cluster.command(0);
     command.args(files(

@@ -5,7 +5,8 @@ use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
 
-use crate::ports::free_ports;
+use tenure_launcher::free_ports;
+
 use crate::process::Process;
 
 const SEPARATOR: &str = "--next command--";

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
+use tenure_launcher::free_ports;
 use tenure_peer::VERSIONS;
 
 use crate::backups::run;
 use crate::cluster::{Cluster, Member};
 use crate::eventually;
-use crate::ports::free_ports;
 
 async fn upgrade(cluster: &mut Cluster, position: usize) {
     assert!(cluster.members[position].terminate().await.success());

@@ -1,10 +1,11 @@
 //! Znodes in the commands that read backups and snapshots.
 
+use tenure_launcher::free_ports;
+
 use crate::backups::run;
 use crate::cluster::Cluster;
 use crate::continuous_backup::Backup;
 use crate::eventually;
-use crate::ports::free_ports;
 use crate::process::{Process, tenure};
 use crate::zookeeper::{Session, buffer, create, request, start};
 

@@ -5,12 +5,12 @@ use std::io;
 use std::process::Command;
 
 use bytes::{Buf, Bytes};
+use tenure_launcher::free_ports;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
 use crate::eventually;
-use crate::ports::free_ports;
 
 const CREATE: i32 = 1;
 const EXISTS: i32 = 3;

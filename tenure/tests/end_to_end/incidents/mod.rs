@@ -9,10 +9,10 @@ use std::process::Output;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use tenure_launcher::free_ports;
 
 use crate::cluster::Cluster;
 use crate::eventually;
-use crate::ports::free_ports;
 use crate::process::tenure;
 use crate::zookeeper::{self, Session, buffer, request};
 

@@ -131,7 +131,7 @@ fn zones_delays_the_puts_of_both_protocols_with_tls() {
     let mut command = tenure();
     command.args(["bench", "zones", "latency-3", "--tls", "--systems=tenure,tenure-zk", "-wjson"]);
     command.args(["--samples=1", "--warm-up-seconds=0", "--round-trip-ms=100"]);
-    command.arg(format!("--base-port={}", crate::ports::free_ports(9)));
+    command.arg(format!("--base-port={}", tenure_launcher::free_ports(9)));
     let report = results(command.current_dir(&directory).output().expect("it starts")).remove(0);
     for system in ["tenure", "tenure-zk"] {
         let put = &report["round trips of 100ms, 3 members, idle"]["put at the leader"][system][0];

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tenure_api::pb::etcdserverpb::{PutRequest, ResponseHeader};
+use tenure_launcher::free_ports;
 use tenure_peer::Lane;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -18,7 +19,6 @@ use crate::eventually;
 use crate::grpc::connect;
 use crate::http::get;
 use crate::metrics::Scrape;
-use crate::ports::free_ports;
 use crate::unknown_peers::{headers, introduce, keep_alive, node};
 
 const OVER_LIMIT: &str = "tenure_client_connections_over_limit_total";

@@ -55,7 +55,7 @@ impl Allocator {
 }
 
 /// Allocates `count` consecutive free ports that no other test gets, and returns the first.
-pub(crate) fn free_ports(count: u16) -> u16 {
+pub fn free_ports(count: u16) -> u16 {
     static ALLOCATOR: Mutex<Allocator> = Mutex::new(Allocator::NEW);
     // Vary the first block by process, to avoid ports that members of the previous run may still
     // hold.
