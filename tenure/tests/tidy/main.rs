@@ -73,7 +73,7 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that may read a clock.
-const WITH_CLOCK: [&str; 18] = [
+const WITH_CLOCK: [&str; 19] = [
     "grader",
     "backup",
     "server-sim",
@@ -85,6 +85,7 @@ const WITH_CLOCK: [&str; 18] = [
     "ctl",
     "discovery",
     "etcd",
+    "launcher",
     "migrate",
     "net",
     "runtime",

@@ -135,8 +135,8 @@ impl Cluster {
                 Ok(()) => return Ok(()),
                 Err(why) => why,
             };
-            for (number, member) in self.members.iter_mut().enumerate() {
-                if let Some(status) = member.as_mut().and_then(Process::exit_status) {
+            for (number, member) in self.members.iter().enumerate() {
+                if let Some(status) = member.as_ref().and_then(Process::exit_status) {
                     return Err(format!(
                         "member m{number} of {} ended: {status}",
                         self.origin.system.name()
