@@ -20,8 +20,6 @@ mod process;
 mod wait;
 
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
-use std::io;
 use std::path::Path;
 
 pub use rustix::process::Signal;
@@ -61,13 +59,4 @@ pub fn member_flags(
 pub fn initial_cluster<N: AsRef<str>>(members: impl IntoIterator<Item = (N, String)>) -> String {
     let entries = members.into_iter().map(|(name, url)| format!("{}={url}", name.as_ref()));
     entries.collect::<Vec<_>>().join(",")
-}
-
-/// Opens a log file for appending, so that the output of earlier runs is kept.
-///
-/// # Errors
-///
-/// Fails if the file cannot be opened or created.
-pub fn open_log(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).open(path)
 }

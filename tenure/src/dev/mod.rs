@@ -16,11 +16,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use members::Members;
 use plan::Plan;
 use status::{StatusPoller, StatusPrinter};
 use tenure_console::Console;
 use tenure_ctl::options::Options;
+use tenure_launcher::Member;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -63,28 +63,30 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
     plan.check_ports()?;
     let interrupted = interrupted().context("cannot listen for signals")?;
     let mut interrupted = std::pin::pin!(interrupted);
-    let mut members = Members::new(&plan)?;
-    let started = members.start_missing()?;
+    let mut cluster = members::cluster(&plan);
+    let endpoints = cluster.endpoints();
+    let started = members::start_missing(&mut cluster)?;
     let console = Console::open(
         Options::from_defaults(),
-        plan.endpoints().split(',').map(str::to_owned).collect(),
+        endpoints.split(',').map(str::to_owned).collect(),
         0,
     );
     let console = console.await?;
     let mut display = StatusPrinter::new();
-    display.note(&greeting(&plan, &started.join("\n"), &console.address(), arguments.restart));
+    let started = started.join("\n");
+    display.note(&greeting(&plan, &started, &endpoints, &console.address(), arguments.restart));
     let zookeeper =
         plan.connect_string().split(',').filter_map(|address| address.parse().ok()).collect();
     tokio::spawn(console.serve(crate::zk::for_console(zookeeper)));
 
-    let mut watcher = StatusPoller::new(&plan);
+    let mut watcher = StatusPoller::new(&cluster.members);
     let mut tick = interval(FIRST_TICK);
     loop {
         tokio::select! {
             () = &mut interrupted => break,
-            death = members.next_death() => {
+            death = members::next_death(&mut cluster) => {
                 display.note(&death);
-                if members.are_all_dead() && !arguments.restart {
+                if !cluster.members.iter().any(Member::is_running) && !arguments.restart {
                     let data = arguments.data.display();
                     bail!("all members have exited: see their logs in {data}");
                 }
@@ -97,7 +99,7 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
                     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
                     tick.reset();
                 } else if arguments.restart {
-                    for line in members.start_missing()? {
+                    for line in members::start_missing(&mut cluster)? {
                         display.note(&line);
                     }
                 }
@@ -105,7 +107,7 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
         }
     }
     display.note("Stopping. The data is kept for the next start.");
-    members.stop().await
+    members::stop(cluster).await
 }
 
 /// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP.
@@ -124,9 +126,8 @@ fn interrupted() -> io::Result<impl Future<Output = ()>> {
 
 /// Returns the text printed at startup: the members, commands to paste into a shell, and the
 /// console's address.
-fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String {
+fn greeting(plan: &Plan, members: &str, endpoints: &str, console: &str, restarts: bool) -> String {
     let tenure = program();
-    let endpoints = plan.endpoints();
     let zookeeper = plan.connect_string();
     let data = plan.data.display();
     let deaths = if restarts { "is restarted" } else { "stays down (see --restart)" };

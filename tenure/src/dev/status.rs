@@ -6,12 +6,11 @@ use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tenure_launcher::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use super::plan::Plan;
 
 /// Timeout for a status request. A member that exceeds it is shown as unresponsive.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -22,7 +21,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// Polls the members' status.
 pub(crate) struct StatusPoller {
     /// The name and the client port of each member.
-    members: Vec<(&'static str, u16)>,
+    members: Vec<(String, u16)>,
     last: Option<(Instant, i64)>,
     has_leader: bool,
 }
@@ -30,17 +29,17 @@ pub(crate) struct StatusPoller {
 /// The status of the cluster, combined from the members' responses to one poll.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct ClusterStatus {
-    leader: Option<&'static str>,
+    leader: Option<String>,
     raft_term: u64,
     commit_index: u64,
     revision: i64,
     writes_per_second: f64,
-    silent: Vec<&'static str>,
+    silent: Vec<String>,
 }
 
 impl StatusPoller {
-    pub(crate) fn new(plan: &Plan) -> StatusPoller {
-        let members = plan.members.iter().map(|member| (member.name, member.client_port));
+    pub(crate) fn new(members: &[Member]) -> StatusPoller {
+        let members = members.iter().map(|member| (member.name.clone(), member.client_port));
         StatusPoller { members: members.collect(), last: None, has_leader: false }
     }
 
@@ -60,7 +59,7 @@ impl StatusPoller {
             let (position, response) = response.expect("asking does not panic");
             responses[position] = response.ok().flatten();
         }
-        let names: Vec<_> = self.members.iter().map(|(name, _)| *name).collect();
+        let names: Vec<_> = self.members.iter().map(|(name, _)| name.as_str()).collect();
         let mut seen = summarize(&names, &responses);
         self.has_leader = seen.leader.is_some();
         seen.writes_per_second = self.rate(seen.revision);
@@ -112,7 +111,7 @@ async fn ask(port: u16) -> Option<MemberStatus> {
 }
 
 /// Combines the responses; the leader is taken from the member with the highest term.
-fn summarize(names: &[&'static str], responses: &[Option<MemberStatus>]) -> ClusterStatus {
+fn summarize(names: &[&str], responses: &[Option<MemberStatus>]) -> ClusterStatus {
     let responded = || {
         names.iter().zip(responses).filter_map(|(name, response)| Some((*name, response.as_ref()?)))
     };
@@ -124,19 +123,19 @@ fn summarize(names: &[&'static str], responses: &[Option<MemberStatus>]) -> Clus
     let leader = responded().find(|(_, response)| Some(response.member_id) == leader_id);
     let silent = names.iter().zip(responses).filter(|(_, response)| response.is_none());
     ClusterStatus {
-        leader: leader.map(|(name, _)| name),
+        leader: leader.map(|(name, _)| name.to_owned()),
         raft_term,
         commit_index: responded().map(|(_, response)| response.raft_index).max().unwrap_or(0),
         revision: responded().map(|(_, response)| response.revision).max().unwrap_or(0),
         writes_per_second: 0.0,
-        silent: silent.map(|(name, _)| *name).collect(),
+        silent: silent.map(|(&name, _)| name.to_owned()).collect(),
     }
 }
 
 impl fmt::Display for ClusterStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ClusterStatus { raft_term, commit_index, revision, writes_per_second, .. } = self;
-        match self.leader {
+        match &self.leader {
             Some(leader) => write!(f, "{leader} leads term {raft_term}")?,
             None => write!(f, "no leader, term {raft_term}")?,
         }
@@ -176,7 +175,8 @@ impl StatusPrinter {
 
     fn is_news(&self, seen: &ClusterStatus) -> bool {
         let Some((when, shown)) = &self.shown else { return seen.leader.is_some() };
-        let outline = |seen: &ClusterStatus| (seen.leader, seen.raft_term, seen.silent.clone());
+        let outline =
+            |seen: &ClusterStatus| (seen.leader.clone(), seen.raft_term, seen.silent.clone());
         outline(shown) != outline(seen)
             || (shown.revision != seen.revision && when.elapsed() >= LINE_INTERVAL)
     }
@@ -227,7 +227,7 @@ mod tests {
             Some(respond(2, 0, 6, 10)),
             Some(respond(3, 3, 6, 10)),
         ]);
-        assert_eq!((seen.leader, seen.raft_term), (Some("n3"), 6));
+        assert_eq!((seen.leader.as_deref(), seen.raft_term), (Some("n3"), 6));
     }
 
     #[test]
