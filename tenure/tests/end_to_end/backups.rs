@@ -29,8 +29,7 @@ pub(crate) async fn restore(cluster: &Cluster, files: &[&str]) {
 }
 
 pub(crate) async fn restore_with(cluster: &Cluster, files: &[&str], flags: &[&str]) {
-    let all = cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
-    let all = all.collect::<Vec<_>>().join(",");
+    let all = cluster.initial_cluster();
     for (member, file) in cluster.members.iter().zip(files) {
         let data_dir = member.data_dir.to_str().expect("text");
         let url = member.peer_url();

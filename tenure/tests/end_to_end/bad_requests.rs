@@ -99,7 +99,7 @@ async fn a_transaction_with_too_many_operations_is_refused() {
 
 #[tokio::test]
 async fn a_request_that_expands_in_memory_is_refused_by_its_length() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::with_flags(1, &[]).await;
     let client = cluster.members[0].client();
     let id = cluster.members[0].process().id();
     // An empty operation takes two bytes on the wire, but far more once decoded.

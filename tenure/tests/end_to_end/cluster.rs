@@ -1,23 +1,24 @@
 //! A test cluster whose members are processes or [tasks](crate::in_process), and can be killed and
-//! restarted.
+//! restarted. Both types extend those of `tenure_launcher`, to which they dereference.
 
 use std::io::{self, Write};
+use std::net::Ipv4Addr;
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::{Once, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use rustix::process::Signal;
 use tempfile::TempDir;
-use tenure_launcher::{free_ports, member_flags};
+use tenure_launcher::{AsMember, Ports, Process, Signal, free_ports};
 use tenure_server::Config;
 
 use crate::client::Client;
-use crate::in_process::{Simulated, Task, url};
+use crate::in_process::{Simulated, Task};
 use crate::metrics::Scrape;
-use crate::process::{Process, tenure};
-use crate::{POLL_INTERVAL, eventually};
+use crate::process::{select_runtime, tenure};
+use crate::{TIME_LIMIT, eventually};
 
 /// The maximum lifetime of a cluster. A test that takes longer is considered stuck.
 const MAX_DURATION: Duration = Duration::from_mins(5);
@@ -29,14 +30,9 @@ const LONG_TIMEOUT: &str = "--election-timeout=5000";
 /// busy machine can cause spurious elections, which such a test must tolerate.
 pub(crate) const DEFAULT_TIMEOUT: &str = "--election-timeout=1000";
 
-/// A member of a test cluster: its ports and data directory, and its process or task while it runs.
+/// A member of a test cluster, which runs as a process or as a task.
 pub(crate) struct Member {
-    pub(crate) name: String,
-    pub(crate) client_port: u16,
-    pub(crate) peer_port: u16,
-    pub(crate) data_dir: PathBuf,
-    log_path: PathBuf,
-    process: Option<Process>,
+    launched: tenure_launcher::Member,
     /// The simulated machine of an in-process member, which has no real process or directory.
     simulated: Option<Simulated>,
     task: Option<Task>,
@@ -44,8 +40,7 @@ pub(crate) struct Member {
 
 /// A test cluster. Dropping it kills the members and deletes their data.
 pub(crate) struct Cluster {
-    pub(crate) members: Vec<Member>,
-    flags: Vec<String>,
+    launched: tenure_launcher::Cluster<Member>,
     directory: TempDir,
     /// The channel to the watchdog thread. It is closed when the cluster is dropped, which stops
     /// the watchdog.
@@ -82,13 +77,13 @@ impl Cluster {
     /// Creates a cluster of `count` in-process members, without starting them.
     pub(crate) fn new_in_process(count: u16, configure: fn(&mut Config)) -> Cluster {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let member = |number| {
-            let (simulated, port) = Simulated::new(number, configure);
-            Member { simulated: Some(simulated), ..Member::new(directory.path(), number, port) }
+        let member = |position: u16| {
+            let (simulated, address) = Simulated::new(position + 1, configure);
+            let member =
+                Member::new(directory.path(), position.into(), *address.ip(), address.port());
+            Member { simulated: Some(simulated), ..member }
         };
-        let members = (1..=count).map(member).collect();
-        let is_in_use = watch_over(directory.path().to_owned());
-        Cluster { members, flags: Vec::new(), directory, _is_in_use: is_in_use }
+        Cluster::of((0..count).map(member).collect(), directory)
     }
 
     /// Creates a cluster of `count` members that run as processes with `flags`, without starting
@@ -96,19 +91,22 @@ impl Cluster {
     pub(crate) fn new(count: u16, flags: &[&str]) -> Cluster {
         settle();
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let ports = free_ports(2 * count);
-        let members: Vec<_> = (0..count)
-            .map(|position| Member::new(directory.path(), position + 1, ports + 2 * position))
-            .collect();
-        let mut all_flags = vec![
-            "--initial-cluster".to_owned(),
-            initial_cluster(&members),
-            LONG_TIMEOUT.to_owned(),
-        ];
-        // The test's flags come last, so they override the defaults above.
-        all_flags.extend(flags.iter().map(|&flag| flag.to_owned()));
+        let members =
+            Ports::localhost(free_ports(2 * count), count.into()).members(directory.path());
+        let mut cluster = Cluster::of(members.into_iter().map(Member::from).collect(), directory);
+        // The test's flags come last, so they override the default.
+        cluster.flags.extend([LONG_TIMEOUT].iter().chain(flags).map(Into::into));
+        cluster
+    }
+
+    fn of(members: Vec<Member>, directory: TempDir) -> Cluster {
+        let launched = tenure_launcher::Cluster::new(members, |_| {
+            let mut command = tenure();
+            command.arg("serve");
+            command
+        });
         let is_in_use = watch_over(directory.path().to_owned());
-        Cluster { members, flags: all_flags, directory, _is_in_use: is_in_use }
+        Cluster { launched, directory, _is_in_use: is_in_use }
     }
 
     /// Starts the members that are not running, and waits until all are ready.
@@ -127,37 +125,24 @@ impl Cluster {
     }
 
     fn launch_as(&mut self, position: usize, joins: bool) {
-        let all = initial_cluster(&self.members);
-        let mut command = self.command(position);
+        let all = self.initial_cluster();
+        let command = if joins { self.joining_command(position) } else { self.command(position) };
         let member = &mut self.members[position];
-        if let Some(simulated) = &member.simulated {
-            member.task = Some(simulated.start(
-                &member.name,
-                [member.client_port, member.peer_port],
-                all,
-                joins,
-            ));
-            return;
+        let ports = [member.client_port, member.peer_port];
+        match &member.simulated {
+            Some(simulated) => member.task = Some(simulated.start(&member.name, ports, all, joins)),
+            None => member.launch(command),
         }
-        if joins {
-            command.args(["--initial-cluster", &all, "--initial-cluster-state", "existing"]);
-        }
-        member.launch(command);
-    }
-
-    /// Returns the command that starts the member at `position`.
-    pub(crate) fn command(&self, position: usize) -> Command {
-        let mut command = self.members[position].command();
-        command.args(&self.flags);
-        command
     }
 
     /// Appends a member to `members`, without starting it or adding it to the Raft membership.
     /// Returns its position.
     pub(crate) fn push_member(&mut self) -> usize {
-        let number = self.members.len() as u16 + 1;
-        self.members.push(Member::new(self.directory.path(), number, free_ports(2)));
-        self.members.len() - 1
+        let position = self.members.len();
+        let member =
+            Member::new(self.directory.path(), position, Ipv4Addr::LOCALHOST, free_ports(2));
+        self.members.push(member);
+        position
     }
 
     /// Starts the member at `position` with `--initial-cluster-state existing`, so that it joins
@@ -177,13 +162,6 @@ impl Cluster {
     /// Returns a client for each member, whether or not it is running.
     pub(crate) fn clients(&self) -> Vec<Client> {
         self.members.iter().map(Member::client).collect()
-    }
-
-    /// Returns the client addresses of all members, as a value for `--endpoints`.
-    pub(crate) fn endpoints(&self) -> String {
-        let endpoints =
-            self.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port));
-        endpoints.collect::<Vec<_>>().join(",")
     }
 
     /// Waits until all running members agree on a leader that is running itself, and returns its
@@ -234,25 +212,24 @@ impl Cluster {
     }
 }
 
-fn initial_cluster(members: &[Member]) -> String {
-    tenure_launcher::initial_cluster(members.iter().map(|member| (&member.name, member.peer_url())))
+impl Deref for Cluster {
+    type Target = tenure_launcher::Cluster<Member>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.launched
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.launched
+    }
 }
 
 /// Awaits `wait`, but panics as soon as one of the started `members` exits. Dropping the cluster
 /// then prints the logs.
 async fn unless_exited<T>(members: &[Member], wait: impl Future<Output = T>) -> T {
-    let exited = async {
-        loop {
-            match members.iter().find(|member| member.has_exited()) {
-                Some(member) => return member,
-                None => tokio::time::sleep(POLL_INTERVAL).await,
-            }
-        }
-    };
-    tokio::select! {
-        result = wait => result,
-        member = exited => panic!("{} has exited", member.name),
-    }
+    tenure_launcher::unless_exited(members, wait).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// Flushes the page cache, once per test process.
@@ -303,42 +280,14 @@ impl Drop for Cluster {
 }
 
 impl Member {
-    fn new(directory: &Path, number: u16, client_port: u16) -> Member {
-        let name = format!("n{number}");
-        Member {
-            client_port,
-            peer_port: client_port + 1,
-            data_dir: directory.join(&name),
-            log_path: directory.join(format!("{name}.log")),
-            process: None,
-            simulated: None,
-            task: None,
-            name,
-        }
-    }
-
-    fn client_url(&self) -> String {
-        url(self.client_port)
-    }
-
-    pub(crate) fn peer_url(&self) -> String {
-        url(self.peer_port)
-    }
-
-    fn command(&self) -> Command {
-        let mut command = tenure();
-        command.arg("serve").args(member_flags(
-            &self.name,
-            &self.data_dir,
-            &self.client_url(),
-            &self.peer_url(),
-        ));
-        command
+    fn new(directory: &Path, position: usize, host: Ipv4Addr, client_port: u16) -> Member {
+        tenure_launcher::Member::new(directory, position, host, client_port).into()
     }
 
     /// Starts the member with `command`, usually a modified `Cluster::command`.
-    pub(crate) fn launch(&mut self, command: Command) {
-        self.process = Some(Process::start(command, &self.log_path));
+    pub(crate) fn launch(&mut self, mut command: Command) {
+        select_runtime(&mut command, &self.log_path);
+        self.launched.launch(command).expect("the binary starts");
     }
 
     /// Replaces the function that adjusts an in-process member's configuration at each start.
@@ -347,28 +296,23 @@ impl Member {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.process.is_some() || self.task.is_some()
+        self.launched.is_running() || self.task.is_some()
     }
 
-    fn has_exited(&self) -> bool {
-        self.process.as_ref().is_some_and(Process::has_exited)
-            || self.task.as_ref().is_some_and(Task::has_exited)
-    }
-
-    pub(crate) fn process(&mut self) -> &mut Process {
-        self.process.as_mut().expect("it was started")
+    pub(crate) fn process(&self) -> &Process {
+        self.launched.process().expect("it was started")
     }
 
     /// Returns the member's whole log output, across all its starts.
     pub(crate) fn log(&self) -> String {
-        std::fs::read_to_string(&self.log_path).expect("the log can be read")
+        self.launched.log().expect("the log can be read")
     }
 
     /// Waits until the member's log contains `text`. Log lines are written asynchronously, so a
     /// single check is not enough.
     pub(crate) async fn await_log(&self, text: &str) {
         eventually(&format!("{} logs {text:?}", self.name), async || {
-            let has_exited = self.has_exited();
+            let has_exited = self.exit_status().is_some();
             let has_logged = self.log().contains(text);
             assert!(
                 has_logged || !has_exited,
@@ -406,9 +350,9 @@ impl Member {
 
     /// Kills the member, as `kill -9` does.
     pub(crate) fn kill(&mut self) {
-        if self.task.take().is_none() {
-            self.process.take().expect("it was started").kill();
-        }
+        assert!(self.is_running(), "{} was not started", self.name);
+        self.task = None;
+        self.launched.kill();
     }
 
     /// Stops the member gracefully, as SIGTERM does, and returns its exit status.
@@ -417,15 +361,49 @@ impl Member {
             assert!(task.terminate().await, "{} has stopped with an error", self.name);
             return ExitStatus::default();
         }
-        let mut process = self.process.take().expect("it was started");
-        process.signal(Signal::TERM);
-        process.ended().await
+        self.process().signal(Signal::TERM);
+        self.ended().await
     }
 
     /// Waits until the member's process exits by itself, and returns its exit status.
     pub(crate) async fn ended(&mut self) -> ExitStatus {
-        let mut process = self.process.take().expect("it was started");
-        process.ended().await
+        assert!(self.launched.is_running(), "{} was not started", self.name);
+        let status = self.launched.wait_for_exit(TIME_LIMIT).await;
+        status.unwrap_or_else(|| panic!("{} does not exit within {TIME_LIMIT:?}", self.name))
+    }
+}
+
+impl From<tenure_launcher::Member> for Member {
+    fn from(launched: tenure_launcher::Member) -> Member {
+        Member { launched, simulated: None, task: None }
+    }
+}
+
+impl Deref for Member {
+    type Target = tenure_launcher::Member;
+
+    fn deref(&self) -> &Self::Target {
+        &self.launched
+    }
+}
+
+impl DerefMut for Member {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.launched
+    }
+}
+
+impl AsMember for Member {
+    fn as_member(&self) -> &tenure_launcher::Member {
+        &self.launched
+    }
+
+    fn exit_status(&self) -> Option<ExitStatus> {
+        match &self.task {
+            // A task has no exit code. Its log is in the test's output.
+            Some(task) => task.has_exited().then(ExitStatus::default),
+            None => self.launched.exit_status(),
+        }
     }
 }
 

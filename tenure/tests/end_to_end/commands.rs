@@ -255,7 +255,7 @@ async fn commands_under_a_lock_run_one_after_the_other() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_command_under_a_lock_is_stopped_when_its_lease_may_have_expired() {
-    let mut cluster = Cluster::with_default_timeout().await;
+    let cluster = Cluster::with_default_timeout().await;
     let hanging = (cluster.leader().await + 1) % 3;
     let endpoints = [0, 1, 2]
         .map(|next| format!("127.0.0.1:{}", cluster.members[(hanging + next) % 3].client_port));

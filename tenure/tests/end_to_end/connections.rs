@@ -92,7 +92,7 @@ async fn port_probes_are_not_logged_and_repeated_rejections_only_once() {
 /// must keep the connection open, and respond to the next request on it.
 #[tokio::test]
 async fn requests_cancelled_during_a_pause_do_not_affect_others() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::with_flags(1, &[]).await;
     let sender = connect(cluster.members[0].client_port).await;
     let send = async |message: Bytes| {
         let request = Request::post("http://localhost/etcdserverpb.KV/Range")

@@ -61,15 +61,10 @@ impl Backup {
     /// point, as `TIMELINE@INDEX`.
     async fn restore(&self, mut target: String) -> (Cluster, String) {
         let mut cluster = self.cluster(3);
-        let all: Vec<_> = cluster
-            .members
-            .iter()
-            .map(|member| format!("{}={}", member.name, member.peer_url()))
-            .collect();
+        let all = cluster.initial_cluster();
         for member in &cluster.members {
             let data_dir = member.data_dir.to_str().expect("text");
             let url = member.peer_url();
-            let all = all.join(",");
             let flags = [
                 "--data-dir",
                 data_dir,

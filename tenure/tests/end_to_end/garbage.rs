@@ -131,7 +131,7 @@ async fn garbage_at_the_peer_port_does_no_harm() {
 
 #[tokio::test]
 async fn a_frame_that_claims_four_gibibytes_is_refused_before_it_is_read() {
-    let mut cluster = Cluster::start_three().await;
+    let cluster = Cluster::start_three().await;
     let term = term(&cluster).await;
     let before = peak_resident_bytes(cluster.members[0].process().id());
     for _ in 0..20 {

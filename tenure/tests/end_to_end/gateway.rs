@@ -248,8 +248,8 @@ async fn scrapers_and_probes_can_have_a_port_of_their_own() {
 #[ignore = "slow"]
 async fn a_range_of_any_size_is_converted_in_bounded_memory() {
     const VALUES: usize = 60;
-    let mut cluster = Cluster::with_flags(1, &["--snapshot-count=1000000"]).await;
-    let member = &mut cluster.members[0];
+    let cluster = Cluster::with_flags(1, &["--snapshot-count=1000000"]).await;
+    let member = &cluster.members[0];
     for number in 0..VALUES {
         member.client().put(&format!("k{number}"), &"v".repeat(999_999)).await.expect("a put");
     }

@@ -8,7 +8,7 @@
 
 use std::cell::OnceCell;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use tenure_connection::Dialer;
@@ -105,15 +105,15 @@ pub(crate) struct Task {
 }
 
 impl Simulated {
-    /// Creates the machine of member `number`, and returns it with the first of its ports.
-    pub(crate) fn new(number: u16, configure: fn(&mut Config)) -> (Simulated, u16) {
+    /// Creates the machine of member `number`, and returns it with the address of its first port.
+    pub(crate) fn new(number: u16, configure: fn(&mut Config)) -> (Simulated, SocketAddrV4) {
         let port = number * PORTS_PER_MACHINE;
         (
             Simulated {
                 machine: with_world(|world| world.simulation.machine(address(port))),
                 configure,
             },
-            port,
+            SocketAddrV4::new(address(port), port),
         )
     }
 

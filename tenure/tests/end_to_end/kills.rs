@@ -87,7 +87,7 @@ async fn a_leader_that_falls_silent_is_suspected_before_the_election_timeout() {
     // A follower that was stalled itself does not suspect the leader, so a busy machine may need
     // another try.
     eventually("a follower suspects it", async || {
-        let mut cluster = Cluster::with_flags(3, &["--election-timeout=3000"]).await;
+        let cluster = Cluster::with_flags(3, &["--election-timeout=3000"]).await;
         let leader = cluster.leader().await;
         cluster.members[leader].process().signal(rustix::process::Signal::STOP);
         let followers = [1, 2].map(|next| &cluster.members[(leader + next) % 3]);

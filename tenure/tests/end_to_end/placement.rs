@@ -169,11 +169,11 @@ async fn no_request_fails_during_transfers() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_leader_that_is_rarely_scheduled_transfers_its_leadership() {
-    let mut cluster = Cluster::with_flags(3, &[DEFAULT_TIMEOUT]).await;
+    let cluster = Cluster::with_flags(3, &[DEFAULT_TIMEOUT]).await;
     let slow = eventually("a transfer", async || {
         // A busy machine can cause an ordinary election meanwhile.
         let leader = cluster.leader().await;
-        let member = &mut cluster.members[leader];
+        let member = &cluster.members[leader];
         for _ in 0..20 {
             member.process().signal(Signal::STOP);
             sleep(Duration::from_millis(90)).await;

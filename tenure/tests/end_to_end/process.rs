@@ -16,7 +16,7 @@ pub(crate) fn tenure() -> Command {
 /// Selects the single-threaded or the multi-threaded runtime for a server, which would otherwise
 /// depend on the machine's cores. Unless `WORKER_THREADS` is set, the names of the test and of the
 /// log file decide: the members of a cluster alternate, in the same way in every run.
-fn select_runtime(command: &mut Command, log_path: &Path) {
+pub(crate) fn select_runtime(command: &mut Command, log_path: &Path) {
     let test = thread::current();
     let log_name = log_path.file_name().unwrap_or_default().as_encoded_bytes();
     let names = test.name().unwrap_or_default().as_bytes().iter().chain(log_name);
@@ -54,16 +54,8 @@ impl Process {
         fs::read_to_string(&self.log_path).expect("the log can be read")
     }
 
-    pub(crate) fn id(&self) -> u32 {
-        self.child.id()
-    }
-
     pub(crate) fn signal(&self, signal: Signal) {
         self.child.signal(signal);
-    }
-
-    pub(crate) fn has_exited(&self) -> bool {
-        self.child.has_exited()
     }
 
     /// Waits until the process exits, and returns its exit status.

@@ -15,9 +15,8 @@ const PAGE: &str = include_str!("../../../docs/operate/zones.md");
 
 /// Returns the command of a member whose `--initial-cluster` lists all members.
 fn command(cluster: &Cluster, position: usize) -> Command {
-    let all = cluster.members.iter().map(|member| (&member.name, member.peer_url()));
     let mut command = cluster.command(position);
-    command.args(["--initial-cluster", &tenure_launcher::initial_cluster(all)]);
+    command.args(["--initial-cluster", &cluster.initial_cluster()]);
     command
 }
 

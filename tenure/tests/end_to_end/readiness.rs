@@ -71,11 +71,7 @@ async fn a_learner_reports_ready_when_it_has_caught_up_and_fails_readyz_until_it
     let path = directory.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket.set_nonblocking(true).expect("a socket's flag");
-    let members =
-        cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
-    let members = members.collect::<Vec<_>>().join(",");
-    let mut command = cluster.command(position);
-    command.args(["--initial-cluster", &members, "--initial-cluster-state", "existing"]);
+    let mut command = cluster.joining_command(position);
     command.env("NOTIFY_SOCKET", &path);
     cluster.members[position].launch(command);
 

@@ -130,7 +130,7 @@ async fn a_member_that_stops_lets_requests_in_flight_finish() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_new_member_writes_less_than_four_megabytes() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::with_flags(1, &[]).await;
     let path = format!("/proc/{}/io", cluster.members[0].process().id());
     let spare = cluster.members[0].data_dir.join("member/wal/spare-0000000000000001");
     eventually("the next segment is prepared", async || {

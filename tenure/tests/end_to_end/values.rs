@@ -386,7 +386,7 @@ async fn small_entries_that_copy_a_large_value_wait_for_checkpoints() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_stalled_watcher_is_forced_to_release_deleted_files() {
-    let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
+    let cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
     // Write more than fits into the buffers of a stream.
     for round in 0..6 {
         fill(&cluster, round * KEYS).await;

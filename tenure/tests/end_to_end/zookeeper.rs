@@ -133,10 +133,7 @@ async fn a_session_moves_to_a_learner_and_writes_there() {
     let mut first = Session::open(port, 40_000, None).await;
     assert_eq!(first.call(&create("/old", b"", 1)).await, 0);
     let (learner, _) = crate::members::add(&mut cluster, 0, &["--learner"]).await;
-    let all = cluster.members.iter().map(|member| (&member.name, member.peer_url()));
-    let mut command = cluster.command(learner);
-    command.args(["--initial-cluster", &tenure_launcher::initial_cluster(all)]);
-    command.arg("--initial-cluster-state=existing");
+    let mut command = cluster.joining_command(learner);
     command.arg(format!("--listen-zookeeper-urls=tcp://127.0.0.1:{}", port + 1));
     cluster.members[learner].launch(command);
     let mut moved = Session::open(port + 1, 40_000, Some(&first)).await;
@@ -332,7 +329,7 @@ async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() 
     let path = format!("/{}", "p".repeat(4_000));
     assert_eq!(watcher.call(&request(ADD_WATCH, &[&buffer(b"/"), &[0, 0, 0, 1]])).await, 0);
     assert_eq!(writer.call(&create(&path, b"", 0)).await, 0);
-    let member = &mut cluster.members[0];
+    let member = &cluster.members[0];
     eventually("the watcher is closed", async || {
         writer
             .send(

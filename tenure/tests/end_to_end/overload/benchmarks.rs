@@ -21,7 +21,7 @@ fn results(Output { status, stdout, stderr }: Output) -> Vec<Value> {
 #[tokio::test]
 #[ignore = "overload"]
 async fn every_workload_runs_against_a_member() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::with_flags(1, &[]).await;
     let pid = cluster.members[0].process().id().to_string();
     let picture = tempfile::NamedTempFile::new().expect("a temporary file");
     let picture = picture.path().to_str().expect("a path of letters");
@@ -90,7 +90,7 @@ async fn every_workload_runs_against_a_member() {
 #[tokio::test]
 #[ignore = "overload"]
 async fn an_open_loop_counts_every_request_scheduled_during_a_stall() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::with_flags(1, &[]).await;
     let mut command = tenure();
     command.args([
         "bench",

@@ -123,7 +123,7 @@ async fn assert_served(member: &Member) {
 /// Lets a greedy client exhaust the memory budget for clients. Then asserts that other clients are
 /// still served, and that the member's memory stays bounded.
 async fn assert_others_are_served(cluster: &mut Cluster, greed: GreedyClient, connections: usize) {
-    let member = &mut cluster.members[0];
+    let member = &cluster.members[0];
     let mut greedy = Vec::new();
     let began = Instant::now();
     eventually("the memory is full", async || {
@@ -177,8 +177,8 @@ async fn small_responses_that_nobody_reads_do_not_starve_other_clients() {
 #[ignore = "overload"]
 async fn large_reads_of_one_client_do_not_starve_other_large_reads() {
     const KEYS: usize = 1500;
-    let mut cluster = Cluster::with_flags(1, &[]).await;
-    let member = &mut cluster.members[0];
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let member = &cluster.members[0];
     let client = member.client();
     for number in 0..KEYS {
         client.put(&format!("large/{number:04}"), &"v".repeat(1000)).await.expect("a put");

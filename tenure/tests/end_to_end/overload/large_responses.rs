@@ -80,8 +80,8 @@ async fn read(mut response: RecvStream, pause: Duration, mut take: impl FnMut(&[
 #[tokio::test]
 #[ignore = "overload"]
 async fn a_large_response_takes_little_memory_of_the_member() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
-    let member = &mut cluster.members[0];
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let member = &cluster.members[0];
     fill(member).await;
     let port = member.client_port;
     let process = member.process().id();
