@@ -30,7 +30,6 @@ mod report;
 mod sweep;
 mod tally;
 mod target;
-mod timer;
 mod usage;
 mod watching;
 mod workload;

@@ -12,10 +12,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use tenure_proxy::Timer;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
-
-use super::timer::Timer;
 
 /// The resolution of an open-loop load's schedule: requests become due at multiples of this. It
 /// bounds how often the load generator wakes up.

@@ -73,7 +73,7 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that may read a clock.
-const WITH_CLOCK: [&str; 19] = [
+const WITH_CLOCK: [&str; 20] = [
     "grader",
     "backup",
     "server-sim",
@@ -88,6 +88,7 @@ const WITH_CLOCK: [&str; 19] = [
     "launcher",
     "migrate",
     "net",
+    "proxy",
     "runtime",
     "server",
     "service",
@@ -223,7 +224,7 @@ fn only_clients_the_server_and_the_binary_read_a_clock() {
 fn clients_need_nothing_but_the_api() {
     /// The client-side crates, and the libraries that they use. They may depend only on each other,
     /// and `api` on none of them.
-    const FOR_CLIENTS: [&str; 12] = [
+    const FOR_CLIENTS: [&str; 13] = [
         "api",
         "bench",
         "bolt",
@@ -235,6 +236,7 @@ fn clients_need_nothing_but_the_api() {
         "discovery",
         "launcher",
         "net",
+        "proxy",
         "tls",
     ];
     for name in FOR_CLIENTS {

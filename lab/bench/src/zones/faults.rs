@@ -9,21 +9,20 @@ use std::time::{Duration, Instant};
 use std::{future, io};
 
 use tenure_launcher::{Process, Signal};
+use tenure_proxy::{Link, Outage, Timer};
 use tokio::time::sleep;
 
 use super::members::Cluster;
-use super::network::Link;
 use super::system::name;
 use super::writers::Writers;
 use crate::cluster::figures::RoundRecorder;
-use crate::timer::Timer;
 
 /// The one-way delay of a healthy link.
 pub(super) const DELAY: Duration = Duration::from_millis(1);
 /// The one-way delay of a slow link.
 const SLOW_DELAY: Duration = Duration::from_millis(50);
 /// The bandwidth of a thin link, which the default clients fill.
-const THIN_BYTES_PER_S: u32 = 50_000;
+const THIN_BYTES_PER_S: u64 = 50_000;
 /// The time for which a throttled process runs in each period.
 const RUNNING: Duration = Duration::from_millis(10);
 /// The time for which it is stopped.
@@ -72,22 +71,41 @@ impl Fault {
             Fault::None => {}
             Fault::SlowCpu => return throttle(&cluster.processes[leader]).await,
             Fault::SlowLinks | Fault::ThinFollowers => {
-                network.set_all(leader, Link::Delayed(SLOW_DELAY));
+                network.update_between(leader, &followers, |link| link.delay = SLOW_DELAY);
             }
             Fault::SlowFsync => {
                 cluster.slow_sync.as_ref().expect("the members are wrapped").slow_down(leader)?;
             }
-            Fault::CutLink => network.set(leader, followers[0], Link::Cut),
-            Fault::ThinCut => network.set(leader, followers[1], Link::Cut),
+            Fault::CutLink => network.update_between(leader, &followers[..1], cut),
+            Fault::ThinCut => network.update_between(leader, &followers[1..], cut),
             Fault::Star => {
-                network.set_all(leader, Link::Cut);
+                isolate(cluster, leader);
                 for &follower in &followers[1..] {
-                    network.set_all(follower, Link::Cut);
-                    network.set(follower, followers[0], Link::Delayed(DELAY));
+                    isolate(cluster, follower);
                 }
+                network.update_between(followers[0], &followers[1..], |link| link.outage = None);
             }
         }
         future::pending().await
+    }
+}
+
+/// Cuts a link silently.
+fn cut(link: &mut Link) {
+    link.outage = Some(Outage::Drop);
+}
+
+/// Cuts all links of `member`.
+fn isolate(cluster: &Cluster, member: usize) {
+    cluster.network.update_between(member, &cluster.followers(member), cut);
+}
+
+/// Limits the bandwidth of each link from each of `members`.
+fn thin_uplinks(cluster: &Cluster, members: &[usize]) {
+    for &from in members {
+        for to in cluster.followers(from) {
+            cluster.network.update(from, to, |link| link.bytes_per_s = Some(THIN_BYTES_PER_S));
+        }
     }
 }
 
@@ -125,7 +143,7 @@ pub(super) async fn measure(
     eprintln!("  puts in each second before: {before:.0?}; leader: {}", name(leader));
     if plan.fault == Fault::Star {
         // A cut from the leader alone would not do, since another member might relay the entries.
-        cluster.network.set_all(cluster.followers(leader)[0], Link::Cut);
+        isolate(cluster, cluster.followers(leader)[0]);
         if mean(&writers.rates(1).await) == 0.0 {
             return Err("no put was acknowledged while a follower was to fall behind".to_owned());
         }
@@ -162,10 +180,10 @@ async fn baseline(cluster: &Cluster, plan: &Plan) -> Result<(usize, Writers, Vec
         let followers = cluster.followers(leader).into_iter();
         let mut endpoints: Vec<_> = followers.map(|at| cluster.endpoints[at].clone()).collect();
         if plan.fault == Fault::ThinCut {
-            cluster.network.throttle([leader], THIN_BYTES_PER_S);
+            thin_uplinks(cluster, &[leader]);
         }
         if matches!(plan.fault, Fault::ThinCut | Fault::ThinFollowers) {
-            cluster.network.throttle(cluster.followers(leader), THIN_BYTES_PER_S);
+            thin_uplinks(cluster, &cluster.followers(leader));
         }
         if matches!(plan.fault, Fault::CutLink | Fault::ThinCut) {
             endpoints.truncate(1);

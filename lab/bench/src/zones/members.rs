@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tenure_launcher::Process;
+use tenure_proxy::{Link, Network};
 
 use super::client::{Client, Endpoint, Request};
-use super::network::{self, Network};
 use super::slow_sync::SlowSync;
 use super::system::{Port, Setup, name};
 use super::tls;
@@ -63,13 +63,13 @@ impl Cluster {
         }
         let tls = tls.map(Arc::new);
         let slow_sync = wraps_sync.then(|| SlowSync::build(directory)).transpose()?;
-        let network = Network::start(setup.members, &setup.routes(), delay)?;
+        let network = Network::start(setup.members, setup.routes(), Link::delayed(delay))?;
         let mut processes = Vec::new();
         let mut endpoints = Vec::new();
         for member in 0..setup.members {
             // The clients must never write to some other server that has one of the ports.
             for port in Port::ALL {
-                network::listen(setup.address(member, port))?;
+                std::net::TcpListener::bind(setup.address(member, port))?;
             }
             let executable = setup.executable();
             let mut command = match &slow_sync {

@@ -2,15 +2,13 @@
 //! whose network is partly cut.
 //!
 //! Each scenario starts a new cluster of unmodified servers with default settings on loopback
-//! (`members`, `system`). Their traffic passes through proxies (`network`), while the clients
+//! (`members`, `system`). Their traffic passes through proxies (`tenure_proxy`), while the clients
 //! connect directly, as if each were in its member's zone. Nothing needs root.
 
 mod client;
-mod dialer;
 mod faults;
 mod latency;
 mod members;
-mod network;
 mod report;
 mod slow_sync;
 mod system;

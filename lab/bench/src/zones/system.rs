@@ -12,8 +12,8 @@ use std::{fs, io};
 
 use clap::ValueEnum;
 use tenure_launcher::{initial_cluster, member_flags};
+use tenure_proxy::{Dialer, Route};
 
-use super::network::Route;
 use super::tls::{CA_FILE, IDENTITY_FILE};
 
 /// A server, and the protocol that its clients speak.
@@ -97,7 +97,10 @@ impl Setup {
 
     fn route(&self, from: Option<usize>, to: usize, port: Port) -> Route {
         let target = self.address(to, port);
-        Route { listen: (proxy_host(from.unwrap_or(0)), target.port()).into(), target, from, to }
+        let listen = (proxy_host(from.unwrap_or(0)), target.port()).into();
+        let dialer = from.map_or(Dialer::ByProcess, Dialer::Only);
+        // ZooKeeper's followers need the wait: a leader opens its port only after the election.
+        Route { listen, target, to, dialer, waits_for_target: true }
     }
 
     /// All names and IP addresses under which a member can appear.

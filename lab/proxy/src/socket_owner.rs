@@ -10,7 +10,7 @@ const ATTEMPTS: usize = 3;
 
 /// Returns the position in `pids` of the process that has connected from `source` to `target`.
 /// Returns `None` if it is another process, or if it has closed its socket already.
-pub(super) fn find(source: SocketAddr, target: SocketAddr, pids: &[u32]) -> Option<usize> {
+pub(crate) fn find(source: SocketAddr, target: SocketAddr, pids: &[u32]) -> Option<usize> {
     let ends = format!("{} {}", notation(source)?, notation(target)?);
     let socket = (0..ATTEMPTS).find_map(|_| {
         let table = fs::read_to_string("/proc/net/tcp").ok()?;

@@ -5,14 +5,15 @@ use std::io;
 use std::time::Instant;
 
 /// A reusable one-shot timer. It uses a timerfd on Linux, and tokio's timer elsewhere.
-pub(crate) struct Timer {
+pub struct Timer {
     #[cfg(target_os = "linux")]
     inner: tokio::io::unix::AsyncFd<rustix::fd::OwnedFd>,
 }
 
 #[cfg(target_os = "linux")]
 impl Timer {
-    pub(crate) fn new() -> io::Result<Timer> {
+    /// Creates a timer. Needs a tokio runtime.
+    pub fn new() -> io::Result<Timer> {
         use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
@@ -25,7 +26,7 @@ impl Timer {
     }
 
     /// Waits until `moment`. Returns immediately if that has passed.
-    pub(crate) async fn at(&mut self, moment: Instant) -> io::Result<()> {
+    pub async fn at(&mut self, moment: Instant) -> io::Result<()> {
         use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
         let rest = moment.saturating_duration_since(Instant::now());
         if rest.is_zero() {
@@ -43,12 +44,13 @@ impl Timer {
 
 #[cfg(not(target_os = "linux"))]
 impl Timer {
-    pub(crate) fn new() -> io::Result<Timer> {
+    /// Creates a timer. Needs a tokio runtime.
+    pub fn new() -> io::Result<Timer> {
         Ok(Timer {})
     }
 
     /// Waits until `moment`, or up to two milliseconds longer.
-    pub(crate) async fn at(&mut self, moment: Instant) -> io::Result<()> {
+    pub async fn at(&mut self, moment: Instant) -> io::Result<()> {
         tokio::time::sleep_until(moment.into()).await;
         Ok(())
     }
