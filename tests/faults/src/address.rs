@@ -14,8 +14,3 @@ pub(crate) fn own() -> Ipv4Addr {
 pub(crate) fn at(port: u16) -> SocketAddrV4 {
     SocketAddrV4::new(own(), port)
 }
-
-/// Returns the HTTP URL of `port` on this run's loopback address.
-pub(crate) fn url(port: u16) -> String {
-    format!("http://{}", at(port))
-}

@@ -7,15 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rustix::process::Signal;
+use tenure_launcher::Signal;
+use tenure_proxy::Link;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::address::url;
 use crate::client;
 use crate::cluster::{Cluster, LOOK};
 use crate::garbage;
-use crate::network::Link;
 use crate::operator;
 use crate::plan::{Action, Fault, Plan, Round};
 use crate::report::Tally;
@@ -91,7 +90,7 @@ impl<'a> Attack<'a> {
         while Instant::now() < until {
             let calm = self.random.between(CALM_MS.0, CALM_MS.1);
             self.watch_until(Instant::now() + Duration::from_millis(calm)).await?;
-            let leader = leader(&self.ports()).await;
+            let leader = leader(&self.cluster.client_ports()).await;
             self.round(&plan.next_round(leader)).await?;
         }
         Ok(())
@@ -117,7 +116,7 @@ impl<'a> Attack<'a> {
     /// throughout the round if the faults left a majority.
     async fn heal(&mut self, round: &Round) -> Result<(), Violation> {
         let gap = Duration::from_micros(self.recorder.longest_gap_us());
-        if round.leaves_a_majority(self.cluster.members.len()) && gap > GAP_BOUND {
+        if round.leaves_a_majority(self.cluster.members().len()) && gap > GAP_BOUND {
             let what = format!(
                 "no write was answered for {gap:.1?}, while a majority could work together"
             );
@@ -135,7 +134,7 @@ impl<'a> Attack<'a> {
             self.watch_until(Instant::now() + LOOK).await?;
         }
         let writes_after = healed.elapsed();
-        for at in 0..self.cluster.members.len() {
+        for at in 0..self.cluster.members().len() {
             let within = CATCH_UP_BOUND.saturating_sub(healed.elapsed());
             let serves = self.cluster.serves(at, within).await;
             serves.map_err(|what| Violation::new(CHECKER_PROGRESS, what))?;
@@ -154,8 +153,8 @@ impl<'a> Attack<'a> {
     /// Sleeps until `until`, and meanwhile checks that no member exits unexpectedly.
     async fn watch_until(&mut self, until: Instant) -> Result<(), Violation> {
         loop {
-            for at in 0..self.cluster.members.len() {
-                if let Some(status) = self.cluster.members[at].ended() {
+            for at in 0..self.cluster.members().len() {
+                if let Some(status) = self.cluster.member(at).take_exit() {
                     self.on_end(at, status)?;
                 }
             }
@@ -170,8 +169,8 @@ impl<'a> Attack<'a> {
     /// Handles the exit of a member that was not killed. The exit is a violation unless it was
     /// expected and its status is success.
     fn on_end(&mut self, at: usize, status: ExitStatus) -> Result<(), Violation> {
-        let name = &self.cluster.members[at].name;
-        let tail = self.cluster.members[at].log_tail();
+        let name = &self.cluster.members()[at].name;
+        let tail = self.cluster.members()[at].log_tail();
         if self.told_to_stop.contains(&at) && status.success() {
             return Ok(());
         }
@@ -182,39 +181,37 @@ impl<'a> Attack<'a> {
         match &fault.action {
             Action::Kill(members) => {
                 for &member in members {
-                    self.cluster.members[member].kill();
+                    self.cluster.member(member).kill();
                 }
             }
             Action::Stop(member) => {
                 self.told_to_stop.insert(*member);
-                self.cluster.members[*member].signal(Signal::TERM);
+                self.cluster.member(*member).signal(Signal::TERM);
             }
             Action::Pause(members) => {
                 for &member in members {
-                    self.cluster.members[member].signal(Signal::STOP);
+                    self.cluster.member(member).signal(Signal::STOP);
                 }
             }
             Action::Links { links, link } => self.set(links, *link),
             Action::FillDisk { member, start_without_space } => {
-                self.cluster.members[*member].disk.fill().map_err(|error| broken(&error))?;
+                self.cluster.disks[*member].fill().map_err(|error| broken(&error))?;
                 self.tally.full_disks_met += 1;
                 if *start_without_space {
-                    self.cluster.members[*member].kill();
+                    self.cluster.member(*member).kill();
                     self.cluster.start(*member).map_err(|error| broken(&error))?;
                 }
-                self.help(at, weigh_down(self.ports()));
+                self.help(at, weigh_down(self.cluster.client_ports()));
             }
             Action::Garbage => {
-                let members = &self.cluster.members;
-                let ports = members
-                    .iter()
-                    .flat_map(|member| [member.client_port, member.peer_port, member.proxy_port]);
-                let ports = ports.collect();
+                let all = self.cluster.ports;
+                let of_member = |at| [all.client(at), all.peer(at), all.extra(at)];
+                let ports = (0..all.members).flat_map(of_member).map(|it| it.port()).collect();
                 let random = self.random.split();
                 self.help(at, garbage::send_for_ever(ports, random));
             }
             Action::MoveLeader => {
-                let ports = self.ports();
+                let ports = self.cluster.client_ports();
                 let random = self.random.split();
                 self.help(at, move_leader(ports, random, self.tally.leaders_moved.clone()));
             }
@@ -236,10 +233,10 @@ impl<'a> Attack<'a> {
             Action::Stop(member) => self.restart_stopped(*member).await?,
             Action::Pause(members) => {
                 for &member in members {
-                    self.cluster.members[member].signal(Signal::CONT);
+                    self.cluster.member(member).signal(Signal::CONT);
                 }
             }
-            Action::Links { links, .. } => self.set(links, Link::Open),
+            Action::Links { links, .. } => self.set(links, Link::OPEN),
             Action::FillDisk { member, .. } => self.make_space(*member).await?,
             Action::Garbage | Action::MoveLeader => {}
             Action::Replace(member) => self.add(*member).await?,
@@ -253,12 +250,11 @@ impl<'a> Attack<'a> {
     }
 
     async fn wait_until_stopped(&mut self, at: usize) -> Result<(), Violation> {
-        let member = &mut self.cluster.members[at];
-        if let Some(status) = member.ends(STOP_BOUND).await {
+        if let Some(status) = self.cluster.member(at).wait_for_exit(STOP_BOUND).await {
             self.on_end(at, status)?;
         }
         self.told_to_stop.remove(&at);
-        let member = &self.cluster.members[at];
+        let member = &self.cluster.members()[at];
         if member.is_running() {
             let what = format!("{} was told to stop, and runs {STOP_BOUND:?} later", member.name);
             return Err(Violation::new(CHECKER_PROCESS, what));
@@ -269,7 +265,7 @@ impl<'a> Attack<'a> {
     /// Removes a member from the cluster, waits until it notices the removal and exits, and deletes
     /// its data.
     async fn remove(&mut self, at: usize) -> Result<(), Violation> {
-        let ports = self.ports();
+        let ports = self.cluster.client_ports();
         let id = operator::id_of(ports[at]).await;
         let id = id.map_err(|why| {
             Violation::new(CHECKER_PROGRESS, format!("no status of n{}: {why}", at + 1))
@@ -280,40 +276,37 @@ impl<'a> Attack<'a> {
             Violation::new(CHECKER_PROGRESS, format!("n{} cannot be removed: {why}", at + 1))
         })?;
         self.wait_until_stopped(at).await?;
-        self.cluster.members[at].disk.wipe().map_err(|error| broken(&error))
+        self.cluster.disks[at].wipe().map_err(|error| broken(&error))
     }
 
     async fn add(&mut self, at: usize) -> Result<(), Violation> {
-        let added = operator::add(&self.ports(), &url(self.cluster.members[at].proxy_port)).await;
+        let added =
+            operator::add(&self.cluster.client_ports(), &self.cluster.members()[at].peer_url())
+                .await;
         added.map_err(|why| {
             Violation::new(CHECKER_PROGRESS, format!("n{} cannot be added: {why}", at + 1))
         })?;
-        self.cluster.members[at].has_joined = true;
+        self.cluster.joined.insert(at);
         self.cluster.start(at).map_err(|error| broken(&error))
     }
 
     async fn make_space(&mut self, at: usize) -> Result<(), Violation> {
-        let member = &mut self.cluster.members[at];
-        member.disk.free().map_err(|error| broken(&error))?;
+        self.cluster.disks[at].free().map_err(|error| broken(&error))?;
         // A member that has just hit the full disk might be about to exit.
-        match member.ends(ASK_TIMEOUT).await {
+        match self.cluster.member(at).wait_for_exit(ASK_TIMEOUT).await {
             Some(status) => self.on_end(at, status),
             None => Ok(()),
         }
     }
 
-    fn set(&self, links: &[(usize, usize)], link: Link) {
+    fn set(&self, links: &[(usize, usize)], new: Link) {
         for &(from, to) in links {
-            self.cluster.network.set(from, to, link);
+            self.cluster.network.update(from, to, |link| *link = new);
         }
     }
 
     fn help(&mut self, at: usize, work: impl Future<Output = ()> + Send + 'static) {
         self.helpers.insert(at, tokio::spawn(work).abort_handle());
-    }
-
-    fn ports(&self) -> Vec<u16> {
-        self.cluster.members.iter().map(|member| member.client_port).collect()
     }
 
     fn say(&self, what: &str) {

@@ -60,16 +60,15 @@ pub(crate) mod tests {
     use super::*;
 
     /// Returns the handshake frame of a member with this peer URL.
-    pub(crate) fn hello(peer_url: String) -> Vec<u8> {
-        let frame =
-            Frame { handshake: Some(Handshake { peer_urls: vec![peer_url], is_request: false }) }
-                .encode_to_vec();
+    pub(crate) fn hello(peer_url: String, is_request: bool) -> Vec<u8> {
+        let frame = Frame { handshake: Some(Handshake { peer_urls: vec![peer_url], is_request }) }
+            .encode_to_vec();
         [&(frame.len() as u32).to_be_bytes()[..], &frame].concat()
     }
 
     #[test]
     fn peer_urls_are_parsed_only_from_a_complete_hello_frame() {
-        let hello = hello("http://h:1".into());
+        let hello = hello("http://h:1".into(), false);
         for len in 0..hello.len() {
             assert!(is_cut_off(&hello[..len]), "{len} bytes");
             assert_eq!(peer_urls(&hello[..len]), None, "{len} bytes");

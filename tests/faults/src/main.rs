@@ -151,15 +151,13 @@ fn set_up(arguments: &Arguments, directory: &Path, random: &mut Random) -> Resul
         arguments.members
     );
     let snapshot_catchup_entries = snapshot_count / 4;
-    let directory = directory.to_owned();
     let settings = Settings {
         binary,
-        directory,
         snapshot_count,
         snapshot_catchup_entries,
         worker_threads: arguments.worker_threads,
     };
-    Cluster::new(settings, disks).map_err(|error| error.to_string())
+    Cluster::new(settings, directory, disks).map_err(|error| error.to_string())
 }
 
 async fn run(arguments: Arguments) -> Result<bool, String> {
@@ -218,20 +216,20 @@ async fn play(
     arguments: &Arguments,
 ) -> Result<(), Violation> {
     let process = |what| Violation::new("no process ends by itself", what);
-    for at in 0..cluster.members.len() {
+    for at in 0..cluster.members().len() {
         cluster.start(at).map_err(|error| process(error.to_string()))?;
     }
-    for at in 0..cluster.members.len() {
+    for at in 0..cluster.members().len() {
         cluster.serves(at, START_BOUND).await.map_err(process)?;
     }
     let until = Instant::now() + Duration::from_secs_f64(arguments.minutes * 60.0);
     let (reports, mut violations) = mpsc::unbounded_channel();
-    let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
+    let ports = cluster.client_ports();
     let members = client::members(&ports);
     let intensity = Intensity { clients: 12, pace: Duration::from_millis(35), kept_revisions: 500 };
     let load = Load::start(recorder, &members, intensity, random, &reports);
     let checker = tokio::spawn(assess_as_it_goes(recorder.clone(), reports));
-    let places = cluster.members.iter().enumerate().filter(|(_, member)| member.disk.is_small());
+    let places = cluster.disks.iter().enumerate().filter(|(_, disk)| disk.is_small());
     let small_disks = places.map(|(at, _)| at).collect();
     let mut plan = Plan::new(random.split(), ports.len(), small_disks, arguments.kinds.clone());
     let mut attack = Attack::new(cluster, recorder, tally, random.split());
@@ -247,8 +245,8 @@ async fn play(
     }
     tenure_workload::read_everything(recorder, &members).await?;
     tenure_workload::compare(&members).await?;
-    for member in &cluster.members {
-        if member.log().contains("panicked at") {
+    for member in cluster.members() {
+        if member.log().is_ok_and(|log| log.contains("panicked at")) {
             return Err(process(format!("{} has panicked:\n{}", member.name, member.log_tail())));
         }
     }
@@ -290,9 +288,11 @@ fn keep(
     )?;
     let lines = operations.iter().map(|operation| format!("{operation}\n"));
     fs::write(directory.join("history.txt"), lines.collect::<String>())?;
-    for member in &mut cluster.members {
+    for at in 0..cluster.disks.len() {
+        let member = cluster.member(at);
         member.kill();
-        member.disk.keep(&directory.join(format!("{}-data", member.name)))?;
+        let copy = directory.join(format!("{}-data", member.name));
+        cluster.disks[at].keep(&copy)?;
     }
     Ok(())
 }

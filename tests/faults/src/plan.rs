@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use crate::network::Link;
+use tenure_proxy::{Link, Outage};
 use tenure_workload::Random;
 
 /// The bandwidths of rate-limited links, in bytes per second: some below and some above the
@@ -176,10 +176,8 @@ impl Action {
 impl Fault {
     fn broken_links(&self) -> Vec<(usize, usize)> {
         match &self.action {
-            Action::Links { links, link: Link::Cut | Link::Stalled | Link::Swallowing } => {
-                links.clone()
-            }
-            Action::Links { link: Link::Open | Link::Slow(_) | Link::Narrow { .. }, .. }
+            Action::Links { links, link: Link { outage: Some(_), .. } } => links.clone(),
+            Action::Links { link: Link { outage: None, .. }, .. }
             | Action::Kill(_)
             | Action::Stop(_)
             | Action::Pause(_)
@@ -203,7 +201,7 @@ impl fmt::Display for Action {
             Action::Links { links, link } => {
                 let link_names =
                     links.iter().map(|(from, to)| format!("n{}→n{}", from + 1, to + 1));
-                write!(f, "{link:?} {}", link_names.collect::<Vec<_>>().join(" "))
+                write!(f, "{link}: {}", link_names.collect::<Vec<_>>().join(" "))
             }
             Action::FillDisk { member, start_without_space } => {
                 let start = if *start_without_space { ", started once without space" } else { "" };
@@ -333,9 +331,9 @@ impl Plan {
             Kind::Split => Action::Links { links: self.all_links(), link: self.break_link() },
             Kind::Slow => {
                 let link = if self.random.percent(50) {
-                    Link::Slow(Duration::from_millis(self.random.between(20, 400)))
+                    Link::delayed(Duration::from_millis(self.random.between(20, 400)))
                 } else {
-                    Link::Narrow { bytes_per_s: self.random.pick(&NARROW_BYTES_PER_S) }
+                    Link::throttled(self.random.pick(&NARROW_BYTES_PER_S))
                 };
                 let links =
                     self.all_links().into_iter().filter(|_| self.random.percent(50)).collect();
@@ -364,7 +362,7 @@ impl Plan {
     }
 
     fn break_link(&mut self) -> Link {
-        self.random.pick(&[Link::Cut, Link::Stalled, Link::Swallowing])
+        Link::broken(self.random.pick(&[Outage::Reset, Outage::Stall, Outage::Drop]))
     }
 
     fn all_links(&self) -> Vec<(usize, usize)> {
@@ -386,7 +384,7 @@ mod tests {
     }
 
     fn cut(links: &[(usize, usize)]) -> Action {
-        Action::Links { links: links.to_vec(), link: Link::Cut }
+        Action::Links { links: links.to_vec(), link: Link::broken(Outage::Reset) }
     }
 
     #[test]
@@ -398,7 +396,7 @@ mod tests {
         assert!(leaves(&[cut(&[(0, 1), (1, 0)])]), "a bridge");
         assert!(!leaves(&[cut(&[(0, 1)]), Action::Stop(2)]));
         assert!(leaves(&[cut(&[(0, 1)]), Action::Stop(1)]));
-        let slow = Action::Links { links: vec![(0, 1)], link: Link::Slow(Duration::ZERO) };
+        let slow = Action::Links { links: vec![(0, 1)], link: Link::delayed(Duration::ZERO) };
         assert!(leaves(&[slow, Action::Stop(2)]));
     }
 
