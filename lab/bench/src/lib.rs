@@ -21,6 +21,7 @@ mod arguments;
 mod chart;
 mod cluster;
 mod connection;
+mod failover;
 mod load;
 mod locking;
 mod pace;
@@ -43,7 +44,7 @@ use self::arguments::{
     CommonArguments, GetArguments, LeaseArguments, LoadArguments, LockArguments, MixedArguments,
     OutputFormat, PutArguments, RangeArguments, TxnArguments, WatchArguments,
 };
-use self::cluster::FailoverArguments;
+use self::failover::FailoverArguments;
 use self::locking::LockLoad;
 use self::renewing::LeaseLoad;
 use self::report::LoadResult;
@@ -132,7 +133,7 @@ async fn run(command: BenchCommand) -> Result<(), String> {
             let load = LockLoad { target: common.target(), clients: common.clients as usize };
             print(&common, &[locking::run(&load).await?])
         }
-        BenchCommand::Failover(arguments) => cluster::failover(&arguments).await,
+        BenchCommand::Failover(arguments) => failover::run(&arguments).await,
         BenchCommand::Zones(arguments) => zones::run(&arguments).await,
     }
 }

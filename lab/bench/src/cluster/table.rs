@@ -97,8 +97,9 @@ fn values(figures: &Figures, row: &Row) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::super::compare::GAP;
     use super::*;
+
+    const GAP: &str = "longest time without a write, ms";
 
     fn example(systems: Vec<&'static str>) -> Figures {
         let mut figures = Figures::new(systems);

@@ -12,10 +12,10 @@ use tenure_launcher::{Process, Signal};
 use tenure_proxy::{Link, Outage, Timer};
 use tokio::time::sleep;
 
-use super::members::Cluster;
-use super::system::name;
 use super::writers::Writers;
 use crate::cluster::figures::RoundRecorder;
+use crate::cluster::members::Cluster;
+use crate::cluster::system::name;
 
 /// The one-way delay of a healthy link.
 pub(super) const DELAY: Duration = Duration::from_millis(1);

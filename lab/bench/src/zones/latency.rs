@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use super::client::{Client, Endpoint, Request};
-use super::members::Cluster;
 use super::writers::Writers;
+use crate::cluster::client::{Client, Endpoint, Request};
 use crate::cluster::figures::{RoundRecorder, median};
+use crate::cluster::members::Cluster;
 
 /// The rows of the report, for an idle cluster and again for a busy one.
 const ROWS: [(&str, Request, Role); 6] = [

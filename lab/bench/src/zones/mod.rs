@@ -2,19 +2,13 @@
 //! whose network is partly cut.
 //!
 //! Each scenario starts a new cluster of unmodified servers with default settings on loopback
-//! (`members`, `system`). Their traffic passes through proxies (`tenure_proxy`), while the clients
+//! (`cluster`). Their traffic passes through proxies (`tenure_proxy`), while the clients
 //! connect directly, as if each were in its member's zone. Nothing needs root.
 
-mod client;
 mod faults;
 mod latency;
-mod members;
 mod report;
-mod slow_sync;
-mod system;
-mod tls;
 mod writers;
-mod zookeeper;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,9 +18,9 @@ use clap::{Args, ValueEnum, value_parser};
 use tenure_ctl::stdout::print_line;
 
 use self::faults::Fault;
-use self::members::Cluster;
-use self::system::{Setup, System};
 use crate::cluster::figures::{Figures, RoundRecorder};
+use crate::cluster::members::Cluster;
+use crate::cluster::system::{Setup, System};
 use crate::cluster::{Output, in_new_directory, program, table, tenure_program};
 
 /// A group of the report's rows that is measured on one cluster.

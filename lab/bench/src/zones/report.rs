@@ -1,8 +1,8 @@
 //! Formats the results as a table, with a column for each system. A figure is the median of the
 //! rounds. If Tenure and its counterpart were both measured, their ratio follows them.
 
-use super::system::System;
 use crate::cluster::figures::{Figures, Row};
+use crate::cluster::system::System;
 
 /// The systems that are compared with each other.
 const PAIRS: [[System; 2]; 2] =

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::client::{Client, Endpoint, Request};
+use crate::cluster::client::{Client, Endpoint, Request};
 
 /// The pause after a failed put.
 const BACKOFF: Duration = Duration::from_millis(100);

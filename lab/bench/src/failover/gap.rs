@@ -15,9 +15,9 @@ use tenure_launcher::Signal;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-use super::super::connection::Connection;
-use super::super::workload::{Distribution, Keys, Operation, Requests, Values};
 use super::members::{Cluster, MEMBERS};
+use crate::connection::Connection;
+use crate::workload::{Distribution, Keys, Operation, Requests, Values};
 
 /// The number of clients that write during a measurement.
 const CLIENTS: u32 = 4;

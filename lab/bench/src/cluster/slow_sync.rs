@@ -14,13 +14,13 @@ use std::{fs, io};
 const DELAY: Duration = Duration::from_millis(200);
 
 /// The compiled wrapper.
-pub(super) struct SlowSync {
+pub(crate) struct SlowSync {
     program: PathBuf,
 }
 
 impl SlowSync {
     /// Compiles the wrapper in `directory`.
-    pub(super) fn build(directory: &Path) -> io::Result<SlowSync> {
+    pub(crate) fn build(directory: &Path) -> io::Result<SlowSync> {
         let program = directory.join("slow-sync");
         let source = program.with_extension("c");
         fs::write(&source, include_str!("slow_sync.c"))?;
@@ -34,14 +34,14 @@ impl SlowSync {
     }
 
     /// Returns a command that runs `server` in the wrapper.
-    pub(super) fn command(&self, member: usize, server: &Path) -> Command {
+    pub(crate) fn command(&self, member: usize, server: &Path) -> Command {
         let mut command = tenure_launcher::command(&self.program);
         command.arg(self.switch(member)).arg(server);
         command
     }
 
     /// Delays each fsync of `member` from now on.
-    pub(super) fn slow_down(&self, member: usize) -> io::Result<()> {
+    pub(crate) fn slow_down(&self, member: usize) -> io::Result<()> {
         fs::write(self.switch(member), "")
     }
 

@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::figures::{Figures, RoundRecorder};
 use super::gap::{self, FaultImpact, LeaderFault};
 use super::members::{Cluster, ClusterConfig, System};
+use crate::cluster::figures::{Figures, RoundRecorder};
 
-pub(crate) const GAP: &str = "longest time without a write, ms";
+const GAP: &str = "longest time without a write, ms";
 
 /// The parameters of a failover benchmark, which measures Tenure and optionally etcd.
 #[derive(Debug)]

@@ -18,7 +18,7 @@ use super::tls::{CA_FILE, IDENTITY_FILE};
 
 /// A server, and the protocol that its clients speak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum System {
+pub(crate) enum System {
     /// Tenure, through etcd's API
     Tenure,
     /// etcd
@@ -30,7 +30,7 @@ pub(super) enum System {
 }
 
 impl System {
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             System::Tenure => "tenure",
             System::Etcd => "etcd",
@@ -39,14 +39,14 @@ impl System {
         }
     }
 
-    pub(super) fn speaks_grpc(self) -> bool {
+    pub(crate) fn speaks_grpc(self) -> bool {
         matches!(self, System::Tenure | System::Etcd)
     }
 }
 
 /// One of a member's consecutive ports.
 #[derive(Clone, Copy)]
-pub(super) enum Port {
+pub(crate) enum Port {
     /// The port of the benchmark's clients.
     Client,
     Peer,
@@ -55,32 +55,32 @@ pub(super) enum Port {
 }
 
 impl Port {
-    pub(super) const ALL: [Port; 3] = [Port::Client, Port::Peer, Port::Extra];
+    pub(crate) const ALL: [Port; 3] = [Port::Client, Port::Peer, Port::Extra];
 }
 
 /// The settings of one cluster.
-pub(super) struct Setup {
-    pub(super) system: System,
+pub(crate) struct Setup {
+    pub(crate) system: System,
     /// The server's binary, or ZooKeeper's class path.
-    pub(super) program: PathBuf,
-    pub(super) members: usize,
-    pub(super) has_tls: bool,
+    pub(crate) program: PathBuf,
+    pub(crate) members: usize,
+    pub(crate) has_tls: bool,
     /// The directory for the members' data, configuration and certificates.
-    pub(super) directory: PathBuf,
+    pub(crate) directory: PathBuf,
     /// The directory for the members' output.
-    pub(super) logs: PathBuf,
-    pub(super) base_port: u16,
+    pub(crate) logs: PathBuf,
+    pub(crate) base_port: u16,
 }
 
 impl Setup {
     /// The address at which a member itself listens.
-    pub(super) fn address(&self, member: usize, port: Port) -> SocketAddr {
+    pub(crate) fn address(&self, member: usize, port: Port) -> SocketAddr {
         let offset = member * Port::ALL.len() + port as usize;
         (Ipv4Addr::LOCALHOST, self.base_port + offset as u16).into()
     }
 
     /// The proxies that the cluster needs.
-    pub(super) fn routes(&self) -> Vec<Route> {
+    pub(crate) fn routes(&self) -> Vec<Route> {
         let mut routes = Vec::new();
         for to in 0..self.members {
             if self.system == System::Zookeeper {
@@ -104,17 +104,17 @@ impl Setup {
     }
 
     /// All names and IP addresses under which a member can appear.
-    pub(super) fn hosts(&self) -> Vec<String> {
+    pub(crate) fn hosts(&self) -> Vec<String> {
         let hosts = |member| [name(member), proxy_host(member).to_string()];
         (0..self.members).flat_map(hosts).chain([Ipv4Addr::LOCALHOST.to_string()]).collect()
     }
 
-    pub(super) fn executable(&self) -> &Path {
+    pub(crate) fn executable(&self) -> &Path {
         if self.system == System::Zookeeper { Path::new("java") } else { &self.program }
     }
 
     /// Adds a member's arguments to `command`, and writes the files that they name.
-    pub(super) fn configure(&self, member: usize, command: &mut Command) -> io::Result<()> {
+    pub(crate) fn configure(&self, member: usize, command: &mut Command) -> io::Result<()> {
         match self.system {
             System::Etcd => self.add_flags(member, Port::Client, command),
             System::Tenure => self.add_flags(member, Port::Client, command.arg("serve")),
@@ -195,7 +195,7 @@ impl Setup {
 }
 
 /// A member's name, which is also its host name in ZooKeeper's configuration.
-pub(super) fn name(member: usize) -> String {
+pub(crate) fn name(member: usize) -> String {
     format!("m{member}")
 }
 

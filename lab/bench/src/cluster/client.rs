@@ -30,7 +30,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Request {
+pub(crate) enum Request {
     /// A put, or ZooKeeper's setData.
     Put,
     /// A linearizable get, or ZooKeeper's sync and getData.
@@ -41,16 +41,16 @@ pub(super) enum Request {
 
 /// A member's client port.
 #[derive(Clone)]
-pub(super) struct Endpoint {
-    pub(super) address: SocketAddr,
+pub(crate) struct Endpoint {
+    pub(crate) address: SocketAddr,
     /// Whether the port serves etcd's API, and not ZooKeeper's protocol.
-    pub(super) speaks_grpc: bool,
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(crate) speaks_grpc: bool,
+    pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
 impl Endpoint {
     /// Asks the member whether it is the leader.
-    pub(super) async fn is_leader(&self) -> Result<bool, String> {
+    pub(crate) async fn is_leader(&self) -> Result<bool, String> {
         with_timeout(async {
             if !self.speaks_grpc {
                 return Ok(zookeeper::is_leader(self.dial().await?).await?);
@@ -78,7 +78,7 @@ impl Endpoint {
 
 /// A client with one key, and one request in flight. It connects for its first request, and again
 /// after a failure.
-pub(super) struct Client {
+pub(crate) struct Client {
     endpoint: Endpoint,
     key: String,
     session: Option<Session>,
@@ -90,13 +90,13 @@ enum Session {
 }
 
 impl Client {
-    pub(super) fn new(endpoint: &Endpoint, name: &str) -> Client {
+    pub(crate) fn new(endpoint: &Endpoint, name: &str) -> Client {
         let key = format!("/bench-{}-{name}", endpoint.address.port());
         Client { endpoint: endpoint.clone(), key, session: None }
     }
 
     /// Sends a request, and waits for a successful response.
-    pub(super) async fn send(&mut self, request: Request) -> Result<(), String> {
+    pub(crate) async fn send(&mut self, request: Request) -> Result<(), String> {
         with_timeout(async {
             let mut session = match self.session.take() {
                 Some(session) => session,
