@@ -1,6 +1,7 @@
-//! A wrapper for a server, which makes its disk slow from a chosen moment on.
+//! Wrappers for a server, which make its disk slow: strace from the start, and [`SlowSync`] from a
+//! chosen moment on.
 //!
-//! The wrapper intercepts fsync with a seccomp filter. `LD_PRELOAD` does not reach a Go program.
+//! `SlowSync` intercepts fsync with a seccomp filter. `LD_PRELOAD` does not reach a Go program.
 //! strace cannot switch a delay on later, except by attaching, which slows down every system call
 //! and often needs root. The filter cannot be used from safe Rust, so the wrapper is a C program,
 //! which is compiled when it is needed.
@@ -13,7 +14,18 @@ use std::{fs, io};
 /// The time that is added to each fsync of a slow disk.
 const DELAY: Duration = Duration::from_millis(200);
 
+/// Returns a command that runs `server` under strace, which adds `delay` to each fsync. strace
+/// detaches (`-D`), so that the child process is the server itself.
+pub(super) fn traced(server: &Path, delay: Duration) -> Command {
+    let inject = format!("inject=fsync,fdatasync:delay_exit={}", delay.as_micros());
+    let mut command = tenure_launcher::command("strace");
+    command.args(["-D", "-f", "--seccomp-bpf", "-qqq", "-o", "/dev/null"]);
+    command.args(["-e", "trace=fsync,fdatasync", "-e", &inject]).arg(server);
+    command
+}
+
 /// The compiled wrapper.
+#[derive(Clone)]
 pub(crate) struct SlowSync {
     program: PathBuf,
 }

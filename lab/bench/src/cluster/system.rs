@@ -8,12 +8,14 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 use std::{fs, io};
 
 use clap::ValueEnum;
-use tenure_launcher::{initial_cluster, member_flags};
+use tenure_launcher::{Member, Ports};
 use tenure_proxy::{Dialer, Route};
 
+use super::slow_sync::{self, SlowSync};
 use super::tls::{CA_FILE, IDENTITY_FILE};
 
 /// A server, and the protocol that its clients speak.
@@ -44,100 +46,109 @@ impl System {
     }
 }
 
-/// One of a member's consecutive ports.
-#[derive(Clone, Copy)]
-pub(crate) enum Port {
-    /// The port of the benchmark's clients.
-    Client,
-    Peer,
-    /// ZooKeeper's election port, or the port for etcd's API of [`System::TenureZk`].
-    Extra,
-}
-
-impl Port {
-    pub(crate) const ALL: [Port; 3] = [Port::Client, Port::Peer, Port::Extra];
+/// The speed of the members' disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Disk {
+    Normal,
+    /// Each fsync of each member takes this much longer.
+    Slow(Duration),
+    /// The members run in [`SlowSync`], which can slow one of them down later.
+    Switchable,
 }
 
 /// The settings of one cluster.
+#[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) system: System,
     /// The server's binary, or ZooKeeper's class path.
     pub(crate) program: PathBuf,
-    pub(crate) members: usize,
+    /// The members' ports. The extra ones are for the clients of [`System::TenureZk`], and for
+    /// ZooKeeper's elections.
+    pub(crate) ports: Ports,
     pub(crate) has_tls: bool,
+    /// The initial one-way delay of all links. Without one, there are no proxies.
+    pub(crate) link_delay: Option<Duration>,
+    pub(crate) disk: Disk,
     /// The directory for the members' data, configuration and certificates.
     pub(crate) directory: PathBuf,
     /// The directory for the members' output.
     pub(crate) logs: PathBuf,
-    pub(crate) base_port: u16,
 }
 
 impl Setup {
-    /// The address at which a member itself listens.
-    pub(crate) fn address(&self, member: usize, port: Port) -> SocketAddr {
-        let offset = member * Port::ALL.len() + port as usize;
-        (Ipv4Addr::LOCALHOST, self.base_port + offset as u16).into()
+    pub(super) fn members(&self) -> Vec<Member> {
+        let mut members = self.ports.members(&self.logs);
+        for (at, member) in members.iter_mut().enumerate() {
+            member.data_dir = self.data_dir(at);
+            member.has_tls = self.has_tls;
+            member.proxy = self.link_delay.map(|_| (proxy_host(0), member.peer_port).into());
+        }
+        members
+    }
+
+    /// The address at which a member serves the benchmark's clients.
+    pub(super) fn client_address(&self, member: usize) -> SocketAddr {
+        match self.system {
+            System::TenureZk => self.ports.extra(member),
+            System::Tenure | System::Etcd | System::Zookeeper => self.ports.client(member),
+        }
     }
 
     /// The proxies that the cluster needs.
-    pub(crate) fn routes(&self) -> Vec<Route> {
+    pub(super) fn routes(&self) -> Vec<Route> {
         let mut routes = Vec::new();
-        for to in 0..self.members {
+        if self.link_delay.is_none() {
+            return routes;
+        }
+        for to in 0..self.ports.members {
             if self.system == System::Zookeeper {
-                for from in (0..self.members).filter(|from| *from != to) {
-                    let ports = [Port::Peer, Port::Extra];
-                    routes.extend(ports.map(|port| self.route(Some(from), to, port)));
+                for from in (0..self.ports.members).filter(|from| *from != to) {
+                    let targets = [self.ports.peer(to), self.ports.extra(to)];
+                    routes.extend(targets.map(|target| route(Some(from), to, target)));
                 }
             } else {
-                routes.push(self.route(None, to, Port::Peer));
+                routes.push(route(None, to, self.ports.peer(to)));
             }
         }
         routes
     }
 
-    fn route(&self, from: Option<usize>, to: usize, port: Port) -> Route {
-        let target = self.address(to, port);
-        let listen = (proxy_host(from.unwrap_or(0)), target.port()).into();
-        let dialer = from.map_or(Dialer::ByProcess, Dialer::Only);
-        // ZooKeeper's followers need the wait: a leader opens its port only after the election.
-        Route { listen, target, to, dialer, waits_for_target: true }
-    }
-
     /// All names and IP addresses under which a member can appear.
-    pub(crate) fn hosts(&self) -> Vec<String> {
-        let hosts = |member| [name(member), proxy_host(member).to_string()];
-        (0..self.members).flat_map(hosts).chain([Ipv4Addr::LOCALHOST.to_string()]).collect()
+    pub(super) fn hosts(&self) -> Vec<String> {
+        let hosts = |member| [Member::name_at(member), proxy_host(member).to_string()];
+        (0..self.ports.members).flat_map(hosts).chain([Ipv4Addr::LOCALHOST.to_string()]).collect()
     }
 
-    pub(crate) fn executable(&self) -> &Path {
-        if self.system == System::Zookeeper { Path::new("java") } else { &self.program }
-    }
-
-    /// Adds a member's arguments to `command`, and writes the files that they name.
-    pub(crate) fn configure(&self, member: usize, command: &mut Command) -> io::Result<()> {
+    /// Returns a member's command, without the flags that the launcher adds.
+    pub(super) fn command(&self, member: usize, slow_sync: Option<&SlowSync>) -> Command {
+        let program =
+            if self.system == System::Zookeeper { Path::new("java") } else { &self.program };
+        let mut command = match (slow_sync, self.disk) {
+            (Some(wrapper), _) => wrapper.command(member, program),
+            (None, Disk::Slow(delay)) => slow_sync::traced(program, delay),
+            (None, Disk::Normal | Disk::Switchable) => tenure_launcher::command(program),
+        };
         match self.system {
-            System::Etcd => self.add_flags(member, Port::Client, command),
-            System::Tenure => self.add_flags(member, Port::Client, command.arg("serve")),
+            System::Etcd => self.add_tls_flags(&mut command),
+            System::Tenure => self.add_tls_flags(command.arg("serve")),
             System::TenureZk => {
-                self.add_flags(member, Port::Extra, command.arg("serve"));
+                self.add_tls_flags(command.arg("serve"));
                 let scheme = if self.has_tls { "tls" } else { "tcp" };
-                let address = self.address(member, Port::Client);
+                let address = self.client_address(member);
                 command.arg(format!("--listen-zookeeper-urls={scheme}://{address}"));
             }
-            System::Zookeeper => self.configure_zookeeper(member, command)?,
+            System::Zookeeper => {
+                let data = self.data_dir(member);
+                command.arg(format!("-Djdk.net.hosts.file={}", data.join("hosts").display()));
+                command.args(["-Xmx1000m", "-cp"]).arg(&self.program);
+                command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
+                command.arg(data.join("zoo.cfg"));
+            }
         }
-        Ok(())
+        command
     }
 
-    fn add_flags(&self, member: usize, grpc_port: Port, command: &mut Command) {
-        let scheme = if self.has_tls { "https" } else { "http" };
-        let own = |port| format!("{scheme}://{}", self.address(member, port));
-        let proxy = |to| format!("{scheme}://{}", self.route(None, to, Port::Peer).listen);
-        let data = self.directory.join(name(member));
-        command.args(member_flags(&name(member), &data, &own(grpc_port), &own(Port::Peer)));
-        command.args(["--initial-advertise-peer-urls", &proxy(member)]);
-        let members = (0..self.members).map(|member| (name(member), proxy(member)));
-        command.args(["--initial-cluster", &initial_cluster(members)]);
+    fn add_tls_flags(&self, command: &mut Command) {
         if self.has_tls {
             let files = [("cert", IDENTITY_FILE), ("key", IDENTITY_FILE), ("trusted-ca", CA_FILE)];
             for prefix in ["--", "--peer-"] {
@@ -149,20 +160,22 @@ impl Setup {
         }
     }
 
-    fn configure_zookeeper(&self, member: usize, command: &mut Command) -> io::Result<()> {
-        let data = self.directory.join(name(member));
+    fn data_dir(&self, member: usize) -> PathBuf {
+        self.directory.join(Member::name_at(member))
+    }
+
+    /// Writes the files of a ZooKeeper server. The members' names are their host names.
+    pub(super) fn write_zookeeper_files(&self, member: usize) -> io::Result<()> {
+        let data = self.data_dir(member);
         let host = |other| {
             let address = if other == member { Ipv4Addr::LOCALHOST } else { proxy_host(member) };
-            format!("{address} {}\n", name(other))
+            format!("{address} {}\n", Member::name_at(other))
         };
+        let hosts: Vec<String> = (0..self.ports.members).map(host).collect();
         fs::create_dir_all(&data)?;
-        fs::write(data.join("hosts"), (0..self.members).map(host).collect::<Vec<_>>().concat())?;
+        fs::write(data.join("hosts"), hosts.concat())?;
         fs::write(data.join("myid"), (member + 1).to_string())?;
-        fs::write(data.join("zoo.cfg"), self.zookeeper_settings(member, &data).join("\n"))?;
-        command.arg(format!("-Djdk.net.hosts.file={}", data.join("hosts").display()));
-        command.args(["-Xmx1000m", "-cp"]).arg(&self.program);
-        command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(data.join("zoo.cfg"));
-        Ok(())
+        fs::write(data.join("zoo.cfg"), self.zookeeper_settings(member, &data).join("\n"))
     }
 
     /// The lines of `zoo.cfg`. The timeouts are those of ZooKeeper's sample configuration.
@@ -173,12 +186,16 @@ impl Setup {
             "maxClientCnxns=0\nadmin.enableServer=false".to_owned(),
             format!("dataDir={}", data.display()),
             format!("{client}PortAddress={}", Ipv4Addr::LOCALHOST),
-            format!("{client}Port={}", self.address(member, Port::Client).port()),
+            format!("{client}Port={}", self.client_address(member).port()),
         ];
-        for other in 0..self.members {
-            let peer = self.address(other, Port::Peer).port();
-            let election = self.address(other, Port::Extra).port();
-            lines.push(format!("server.{}={}:{peer}:{election}", other + 1, name(other)));
+        for other in 0..self.ports.members {
+            let peer = self.ports.peer(other).port();
+            let election = self.ports.extra(other).port();
+            lines.push(format!(
+                "server.{}={}:{peer}:{election}",
+                other + 1,
+                Member::name_at(other)
+            ));
         }
         if self.has_tls {
             let factory = "org.apache.zookeeper.server.NettyServerCnxnFactory";
@@ -194,9 +211,12 @@ impl Setup {
     }
 }
 
-/// A member's name, which is also its host name in ZooKeeper's configuration.
-pub(crate) fn name(member: usize) -> String {
-    format!("m{member}")
+/// Returns a proxy in front of `target`, which either only the member `from` dials, or all do.
+fn route(from: Option<usize>, to: usize, target: SocketAddr) -> Route {
+    let listen = (proxy_host(from.unwrap_or(0)), target.port()).into();
+    let dialer = from.map_or(Dialer::ByProcess, Dialer::Only);
+    // ZooKeeper's followers need the wait: a leader opens its port only after the election.
+    Route { listen, target, to, dialer, waits_for_target: true }
 }
 
 fn proxy_host(dialer: usize) -> Ipv4Addr {

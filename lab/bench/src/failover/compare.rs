@@ -1,22 +1,27 @@
 //! Runs the rounds of a comparison. The systems alternate in the order A B B A, and each run uses a
 //! new directory.
 
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+
+use tenure_launcher::Ports;
 
 use super::gap::{self, FaultImpact, LeaderFault};
-use super::members::{Cluster, ClusterConfig, System};
 use crate::cluster::figures::{Figures, RoundRecorder};
+use crate::cluster::members::Cluster;
+use crate::cluster::system::{Disk, Setup, System};
 
+/// The number of members in a cluster.
+const MEMBERS: usize = 3;
 const GAP: &str = "longest time without a write, ms";
 
 /// The parameters of a failover benchmark, which measures Tenure and optionally etcd.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    pub(crate) systems: Vec<System>,
+    /// The systems, each with its binary.
+    pub(crate) systems: Vec<(System, PathBuf)>,
     pub(crate) rounds: u32,
     pub(crate) base_port: u16,
-    pub(crate) sync_delay: Duration,
+    pub(crate) disk: Disk,
     /// The number of times that each kind of fault is applied to the leader, per system and
     /// benchmark round.
     pub(crate) gaps: u32,
@@ -36,17 +41,20 @@ pub(crate) async fn run(
             order.reverse();
         }
         for number in order {
-            let system = &plan.systems[number];
+            let (system, program) = &plan.systems[number];
             eprintln!("round {} of {}: {}", round + 1, plan.rounds, system.name());
             let directory = directory.join(format!("{}-{round}", system.name()));
-            let Plan { base_port, sync_delay, .. } = *plan;
-            let mut cluster = Cluster::start(ClusterConfig {
-                system: system.clone(),
+            let setup = Setup {
+                system: *system,
+                program: program.clone(),
+                ports: Ports::localhost(plan.base_port, MEMBERS),
+                has_tls: false,
+                link_delay: None,
+                disk: plan.disk,
+                logs: directory.clone(),
                 directory,
-                base_port,
-                sync_delay,
-            })?;
-            cluster.ready().await?;
+            };
+            let mut cluster = Cluster::start(&setup).await?;
             run_gaps(plan.gaps, &mut cluster, &mut figures.recorder(number, round)).await?;
         }
     }

@@ -15,7 +15,7 @@ use tenure_launcher::Signal;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-use super::members::{Cluster, MEMBERS};
+use crate::cluster::members::Cluster;
 use crate::connection::Connection;
 use crate::workload::{Distribution, Keys, Operation, Requests, Values};
 
@@ -89,8 +89,9 @@ pub(crate) async fn measure(
     let record = Rc::new(Record::default());
     let mut probes = start_probes(cluster, leader, &record).await?;
     tokio::time::sleep(BEFORE).await;
+    cluster.check_running()?;
     if let Some(signal) = blow.signal() {
-        cluster.signal(leader, signal)?;
+        cluster.members()[leader].signal(signal);
     }
     let struck = Instant::now();
     let gap = await_gap(struck, &record.acknowledged).await;
@@ -99,7 +100,7 @@ pub(crate) async fn measure(
     match blow {
         LeaderFault::None => {}
         LeaderFault::Kill | LeaderFault::Terminate => cluster.restart(leader).await?,
-        LeaderFault::Stop => cluster.signal(leader, Signal::CONT)?,
+        LeaderFault::Stop => cluster.members()[leader].signal(Signal::CONT),
     }
     cluster.ready().await?;
     Ok(FaultImpact { gap: gap?, longest_wait })
@@ -147,11 +148,11 @@ async fn start_probes(
     leader: usize,
     record: &Rc<Record>,
 ) -> Result<JoinSet<()>, String> {
-    let survivors: Vec<usize> = (0..MEMBERS).filter(|&number| number != leader).collect();
+    let survivors = cluster.followers(leader);
     let mut probes = JoinSet::new();
     for number in 0..CLIENTS {
         let survivor = survivors[number as usize % survivors.len()];
-        let connection = Connection::open(&cluster.endpoint(survivor)).await?;
+        let connection = Connection::open(&cluster.endpoints[survivor].address.to_string()).await?;
         let delay = INTERVAL * number / CLIENTS;
         let keys = Keys::new(1000, Distribution::Uniform, 0, 1);
         let requests = Requests::new(Operation::Put, keys, Values::new(256.into()), number.into());

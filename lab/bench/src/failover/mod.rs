@@ -6,7 +6,6 @@
 
 mod compare;
 mod gap;
-mod members;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,8 +14,8 @@ use clap::Args;
 use tenure_ctl::stdout::print_line;
 
 use self::compare::Plan;
-use self::members::System;
 use crate::cluster::figures::Figures;
+use crate::cluster::system::{Disk, System};
 use crate::cluster::{Output, in_new_directory, program, table, tenure_program};
 
 /// The arguments of `bench failover`.
@@ -55,7 +54,7 @@ pub struct FailoverArguments {
     /// Where the members keep their data, in a new directory that is removed at the end
     #[arg(long, value_name = "DIR", default_value = "tenure-bench")]
     data: PathBuf,
-    /// The first of six ports on loopback
+    /// The first of nine ports on loopback
     #[arg(
         long,
         value_name = "PORT",
@@ -69,18 +68,20 @@ pub struct FailoverArguments {
 }
 
 impl FailoverArguments {
-    fn systems(&self) -> Result<Vec<System>, String> {
+    fn systems(&self) -> Result<Vec<(System, PathBuf)>, String> {
         let tenure = tenure_program(self.tenure_binary.as_deref())?;
-        let etcd = self.etcd_binary.as_deref().map(program).transpose()?.map(System::Etcd);
-        Ok([Some(System::Tenure(tenure)), etcd].into_iter().flatten().collect())
+        let etcd = self.etcd_binary.as_deref().map(program).transpose()?;
+        let etcd = etcd.map(|program| (System::Etcd, program));
+        Ok([(System::Tenure, tenure)].into_iter().chain(etcd).collect())
     }
 
     fn plan(&self) -> Result<Plan, String> {
+        let sync_delay = Duration::from_millis(self.sync_delay_ms.into());
         Ok(Plan {
             systems: self.systems()?,
             rounds: self.rounds,
             base_port: self.base_port,
-            sync_delay: Duration::from_millis(self.sync_delay_ms.into()),
+            disk: if sync_delay.is_zero() { Disk::Normal } else { Disk::Slow(sync_delay) },
             gaps: self.gaps,
         })
     }
@@ -90,7 +91,7 @@ impl FailoverArguments {
 /// point.
 pub(crate) async fn run(arguments: &FailoverArguments) -> Result<(), String> {
     let plan = &arguments.plan()?;
-    let mut figures = Figures::new(plan.systems.iter().map(System::name).collect());
+    let mut figures = Figures::new(plan.systems.iter().map(|(system, _)| system.name()).collect());
     let measure = async |directory: &Path| compare::run(plan, directory, &mut figures).await;
     let done = in_new_directory(&arguments.data, measure).await;
     match arguments.write_out {

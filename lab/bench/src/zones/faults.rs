@@ -8,14 +8,14 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use std::{future, io};
 
-use tenure_launcher::{Process, Signal};
+use tenure_launcher::{Member, Signal};
 use tenure_proxy::{Link, Outage, Timer};
 use tokio::time::sleep;
 
 use super::writers::Writers;
 use crate::cluster::figures::RoundRecorder;
 use crate::cluster::members::Cluster;
-use crate::cluster::system::name;
+use crate::cluster::system::Disk;
 
 /// The one-way delay of a healthy link.
 pub(super) const DELAY: Duration = Duration::from_millis(1);
@@ -63,13 +63,18 @@ impl Fault {
         }
     }
 
+    /// The disks that the members need for this fault.
+    pub(super) fn disk(self) -> Disk {
+        if self == Fault::SlowFsync { Disk::Switchable } else { Disk::Normal }
+    }
+
     /// Injects the fault, and keeps it up. Returns only after an error.
     async fn inject(self, cluster: &Cluster, leader: usize) -> io::Result<Infallible> {
         let network = &cluster.network;
         let followers = cluster.followers(leader);
         match self {
             Fault::None => {}
-            Fault::SlowCpu => return throttle(&cluster.processes[leader]).await,
+            Fault::SlowCpu => return throttle(&cluster.members()[leader]).await,
             Fault::SlowLinks | Fault::ThinFollowers => {
                 network.update_between(leader, &followers, |link| link.delay = SLOW_DELAY);
             }
@@ -109,13 +114,13 @@ fn thin_uplinks(cluster: &Cluster, members: &[usize]) {
     }
 }
 
-/// Stops and resumes a process, as the exhausted CPU quota of a container does.
-async fn throttle(process: &Process) -> io::Result<Infallible> {
+/// Stops and resumes a member, as the exhausted CPU quota of a container does.
+async fn throttle(member: &Member) -> io::Result<Infallible> {
     let mut timer = Timer::new()?;
     loop {
         for (signal, duration) in [(Signal::STOP, STOPPED), (Signal::CONT, RUNNING)] {
             let end = Instant::now() + duration;
-            process.signal(signal);
+            member.signal(signal);
             timer.at(end).await?;
         }
     }
@@ -140,7 +145,7 @@ pub(super) async fn measure(
     recorder: &mut RoundRecorder<'_>,
 ) -> Result<(), String> {
     let (leader, writers, before) = baseline(cluster, plan).await?;
-    eprintln!("  puts in each second before: {before:.0?}; leader: {}", name(leader));
+    eprintln!("  puts in each second before: {before:.0?}; leader: {}", Member::name_at(leader));
     if plan.fault == Fault::Star {
         // A cut from the leader alone would not do, since another member might relay the entries.
         isolate(cluster, cluster.followers(leader)[0]);
@@ -159,7 +164,7 @@ pub(super) async fn measure(
         observed = observe => observed,
     };
     cluster.check_running()?;
-    let leaders: Vec<String> = leaders.into_iter().map(name).collect();
+    let leaders: Vec<String> = leaders.into_iter().map(Member::name_at).collect();
     let leaders = if leaders.is_empty() { "none".to_owned() } else { leaders.join(" and ") };
     eprintln!("  after: {after:.0?}; leader: {leaders}");
     for (error, count) in errors {

@@ -16,11 +16,12 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum, value_parser};
 use tenure_ctl::stdout::print_line;
+use tenure_launcher::Ports;
 
 use self::faults::Fault;
 use crate::cluster::figures::{Figures, RoundRecorder};
 use crate::cluster::members::Cluster;
-use crate::cluster::system::{Setup, System};
+use crate::cluster::system::{Disk, Setup, System};
 use crate::cluster::{Output, in_new_directory, program, table, tenure_program};
 
 /// A group of the report's rows that is measured on one cluster.
@@ -168,6 +169,10 @@ impl ZonesArguments {
         systems.map(|system| Ok((system, self.program(system)?))).collect()
     }
 
+    fn round_trip(&self) -> Duration {
+        Duration::from_millis(self.round_trip_ms.into())
+    }
+
     fn program(&self, system: System) -> Result<PathBuf, String> {
         match system {
             System::Tenure | System::TenureZk => tenure_program(self.tenure_binary.as_deref()),
@@ -220,11 +225,12 @@ async fn compare(
                 let setup = Setup {
                     system: *system,
                     program: program.clone(),
-                    members,
+                    ports: Ports::localhost(arguments.base_port, members),
                     has_tls: arguments.tls,
+                    link_delay: Some(fault.map_or(arguments.round_trip() / 2, |_| faults::DELAY)),
+                    disk: fault.map_or(Disk::Normal, Fault::disk),
                     directory: directory.join(&name),
                     logs: arguments.logs.as_deref().unwrap_or(directory).join(&name),
-                    base_port: arguments.base_port,
                 };
                 let mut recorder = figures.recorder(column, round);
                 if let Err(error) = measure(arguments, &setup, fault, &mut recorder).await {
@@ -253,14 +259,12 @@ async fn measure(
     // The JVM has to compile the server first.
     let default_warm_up = if setup.system == System::Zookeeper { 15 } else { 3 };
     let warm_up = Duration::from_secs(arguments.warm_up_seconds.unwrap_or(default_warm_up).into());
+    let cluster = Cluster::start(setup).await?;
     if let Some(fault) = fault {
-        let cluster = Cluster::start(setup, faults::DELAY, fault == Fault::SlowFsync).await?;
         let plan = faults::Plan { fault, clients, warm_up, seconds, settle_seconds };
         faults::measure(&cluster, &plan, recorder).await
     } else {
-        let round_trip = Duration::from_millis(arguments.round_trip_ms.into());
-        let cluster = Cluster::start(setup, round_trip / 2, false).await?;
-        let plan = latency::Plan { round_trip, clients, warm_up, samples };
+        let plan = latency::Plan { round_trip: arguments.round_trip(), clients, warm_up, samples };
         latency::measure(&cluster, &plan, recorder).await
     }
 }
