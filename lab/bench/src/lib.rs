@@ -1,6 +1,6 @@
 //! The load generator behind `tenure bench`. It has the loads `put`, `get`, `range`, `mixed`,
 //! `txn`, `watch`, `lease` and `lock`, and the commands `failover` and `zones`, which start whole
-//! clusters and compare them.
+//! clusters and compare them. The command `proxy` slows down a link for a script.
 //!
 //! The generator uses only the etcd v3 API, so it can measure any server of that API. It has two
 //! modes (`pace.rs`). In a closed loop, each client sends its next request as soon as it has the
@@ -26,6 +26,7 @@ mod load;
 mod locking;
 mod pace;
 mod progress;
+mod proxy;
 mod renewing;
 mod report;
 mod sweep;
@@ -46,6 +47,7 @@ use self::arguments::{
 };
 use self::failover::FailoverArguments;
 use self::locking::LockLoad;
+use self::proxy::ProxyArguments;
 use self::renewing::LeaseLoad;
 use self::report::LoadResult;
 use self::watching::WatchLoad;
@@ -78,6 +80,8 @@ pub enum BenchCommand {
     /// Delay and cut the links of a cluster on this machine, slow its leader down, and measure
     /// latency and throughput; also for etcd and ZooKeeper (needs Linux)
     Zones(ZonesArguments),
+    /// Forward TCP connections with a delay or a limited bandwidth, such as to a member's peer port
+    Proxy(ProxyArguments),
 }
 
 /// Runs a `bench` command on its own single-threaded runtime, and returns the process's exit code.
@@ -135,6 +139,7 @@ async fn run(command: BenchCommand) -> Result<(), String> {
         }
         BenchCommand::Failover(arguments) => failover::run(&arguments).await,
         BenchCommand::Zones(arguments) => zones::run(&arguments).await,
+        BenchCommand::Proxy(arguments) => proxy::run(&arguments).await,
     }
 }
 

@@ -1,14 +1,16 @@
 //! The load generator, `tenure bench`, against a real member.
 
 use std::process::{Output, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
+use tenure_launcher::free_ports;
 
+use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::eventually;
-use crate::process::tenure;
+use crate::process::{Process, tenure};
 
 /// Parses the output of a successful `bench … -w json`, which has one result per line.
 fn results(Output { status, stdout, stderr }: Output) -> Vec<Value> {
@@ -131,11 +133,28 @@ fn zones_delays_the_puts_of_both_protocols_with_tls() {
     let mut command = tenure();
     command.args(["bench", "zones", "latency-3", "--tls", "--systems=tenure,tenure-zk", "-wjson"]);
     command.args(["--samples=1", "--warm-up-seconds=0", "--round-trip-ms=100"]);
-    command.arg(format!("--base-port={}", tenure_launcher::free_ports(9)));
+    command.arg(format!("--base-port={}", free_ports(9)));
     let report = results(command.current_dir(&directory).output().expect("it starts")).remove(0);
     for system in ["tenure", "tenure-zk"] {
         let put = &report["round trips of 100ms, 3 members, idle"]["put at the leader"][system][0];
         assert!(put.as_f64().is_some_and(|round_trips| round_trips >= 1.0), "{report}");
     }
     assert_eq!(std::fs::read_dir(&directory).expect("the directory").count(), 0);
+}
+
+#[tokio::test]
+#[ignore = "overload"]
+async fn proxy_delays_a_request_and_its_response() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let port = free_ports(1);
+    let mut command = tenure();
+    command.args(["bench", "proxy", &format!("127.0.0.1:{port}"), &cluster.endpoints()]);
+    command.arg("--delay-us=200000");
+    let _proxy = Process::start(command, &directory.path().join("log"));
+    let client = Client::new(port);
+    eventually("the proxy listens", async || client.status().await.ok()).await;
+    let began = Instant::now();
+    client.status().await.expect("a status");
+    assert!(began.elapsed() >= Duration::from_millis(400));
 }
