@@ -85,15 +85,15 @@ def measure(options, workload, sandbox, system):
 
 
 def add_delay(cluster, delay_us):
-    """Delays each member's peer messages with a relay, and its fsyncs with strace."""
+    """Delays each member's peer messages with a proxy, and its fsyncs with strace."""
     programs.debian("strace")
-    relay_program = programs.cargo("bench/relay", "relay")
+    proxy = [programs.tenure(), "bench", "proxy", f"--delay-us={delay_us}"]
     # With -D, the member keeps the id of the process that we start.
     strace = "strace -D -f --seccomp-bpf -qqq -o /dev/null -e trace=fsync,fdatasync".split()
     strace += ["-e", f"inject=fsync,fdatasync:delay_exit={delay_us}"]
     for member in cluster.members:
         address = cluster.sandbox.address()
-        relay = [relay_program, address, f"127.0.0.1:{member.peer_port}", delay_us]
-        cluster.sandbox.start(f"relay-{member.name}", *relay)
+        target = f"127.0.0.1:{member.peer_port}"
+        cluster.sandbox.start(f"proxy-{member.name}", *proxy, address, target)
         member.peer_url = f"{cluster.scheme}://{address}"
         member.command = [*strace, *member.command]
