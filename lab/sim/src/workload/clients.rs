@@ -514,3 +514,25 @@ fn kind_of(weights: &Weights, random: &mut Random) -> Kind {
     }
     Kind::Get
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Requests that time out still cost the cluster work, so clients that retry them at once can
+    /// keep a slow cluster overloaded.
+    #[test]
+    fn a_probe_whose_requests_time_out_backs_off_and_stops_the_load() {
+        let plan = Plan::typical(1);
+        let mut clients = Clients::new(&plan, Random::new(1));
+        let probe = clients.add_probe(0);
+        let time_out = |clients: &mut Clients| {
+            let operation = clients.act(probe).expect("the probe tries again").operation;
+            clients.on_response(probe, operation, ClientResponse::Unknown).unwrap()
+        };
+        for _ in 0..MAX_WASTED_ATTEMPTS {
+            assert!(time_out(&mut clients) <= PROBE_AGAIN_US && !clients.closed);
+        }
+        assert!(time_out(&mut clients) > plan.clients.timeout_us && clients.closed);
+    }
+}

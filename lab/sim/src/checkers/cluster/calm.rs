@@ -52,6 +52,8 @@ struct TrafficCounts {
     messages: u64,
     /// The number of entries sent in AppendEntries. An entry counts each time it is sent.
     entries: u64,
+    empty_appends: u64,
+    commit_notices: u64,
 }
 
 /// The amount of work in a run without faults, from which the maximum allowed number of messages is
@@ -119,7 +121,9 @@ impl Calm {
         match &envelope.message {
             Message::AppendEntries { slice, .. } => {
                 self.said.entries += slice.entries().len() as u64;
+                self.said.empty_appends += u64::from(slice.entries().is_empty());
             }
+            Message::CommitNotice { .. } => self.said.commit_notices += 1,
             Message::RequestVote { .. }
                 if self.first_leader.is_none_or(|first| envelope.term <= first) =>
             {
@@ -204,11 +208,19 @@ fn check_budget(judge: &Judge, said: TrafficCounts, work: WorkCounts) -> CheckRe
             said.entries
         )
     })?;
+    // Each commit is announced once to each follower: to a distant one by an empty append.
+    let notices = said.commit_notices + said.empty_appends;
+    judge.require(
+        Rule::Calm,
+        notices <= followers * (entries + MAX_HANDED_OVER * elections),
+        || format!("nothing was lost, and {notices} commit notices were sent: {work:?}"),
+    )?;
     // A heartbeat or a read round costs a message and its response. An entry costs an append, its
     // response and a commit notice. A follower forwards a client's request, and may get a response.
     // An election has two rounds of voting: pre-votes and votes.
     let to_each = 2 * heartbeats + 3 * entries + 2 * reads + 8 * elections;
-    let budget = followers * to_each + 2 * (entries + reads);
+    // Unlike a commit notice, an empty append gets a response.
+    let budget = followers * to_each + 2 * (entries + reads) + said.empty_appends;
     judge.require(Rule::Calm, said.messages <= budget, || {
         format!(
             "nothing was lost, and {} messages were sent, where {budget} are enough: {work:?}",
@@ -247,23 +259,35 @@ mod tests {
     #[test]
     fn traffic_over_the_message_budget_is_detected() {
         let work = WorkCounts { members: 3, heartbeats: 10, entries: 5, reads: 2, elections: 1 };
-        check_budget(&Judge::default(), TrafficCounts { messages: 100, entries: 10 }, work)
-            .unwrap();
+        check_budget(
+            &Judge::default(),
+            TrafficCounts { messages: 100, entries: 10, ..TrafficCounts::default() },
+            work,
+        )
+        .unwrap();
         assert_eq!(
-            check_budget(&Judge::default(), TrafficCounts { messages: 100, entries: 11 }, work)
-                .unwrap_err()
-                .checker,
+            check_budget(
+                &Judge::default(),
+                TrafficCounts { messages: 100, entries: 11, ..TrafficCounts::default() },
+                work
+            )
+            .unwrap_err()
+            .checker,
             Rule::Calm.name()
         );
         check_budget(
             &Judge::default(),
-            TrafficCounts { messages: 100, entries: 11 },
+            TrafficCounts { messages: 100, entries: 11, ..TrafficCounts::default() },
             WorkCounts { elections: 2, ..work },
         )
         .unwrap();
         assert!(
-            check_budget(&Judge::default(), TrafficCounts { messages: 200, entries: 10 }, work)
-                .is_err()
+            check_budget(
+                &Judge::default(),
+                TrafficCounts { messages: 200, entries: 10, ..TrafficCounts::default() },
+                work
+            )
+            .is_err()
         );
     }
 

@@ -179,7 +179,8 @@ impl ChangeProvenance {
         // passed since.
         self.check_caught_up(judge, &begun, decided_us, 2 * recent_us, |id, index| {
             let entry = history.committed.id_at(index);
-            if id == node.id() { log.matches(entry) } else { history.disks.log_of(id).holds(entry) }
+            let is_in_log = index <= log.start().index || log.matches(entry);
+            if id == node.id() { is_in_log } else { history.disks.log_of(id).holds(entry) }
         })
     }
 
@@ -224,8 +225,8 @@ impl ChangeProvenance {
     /// committed at least `lag_us` earlier. `has` returns whether a member holds the committed
     /// entry at an index.
     ///
-    /// The rule does not apply if an operator proposed the whole configuration, since such a request
-    /// does not wait for learners.
+    /// The rule does not apply if an operator proposed the whole configuration, since such a
+    /// request does not wait for learners.
     fn check_caught_up(
         &self,
         judge: &Judge,

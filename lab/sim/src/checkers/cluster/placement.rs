@@ -58,29 +58,58 @@ impl Checker for TransferRate {
                 let is_for_priority = transfer.reason == TransferReason::Priority;
                 self.members.entry(transfer.target).or_default().may_undo |= is_for_priority;
                 let past = self.members.entry(member.id()).or_default();
-                past.transfers.retain(|&(_, at)| now.since_us(at) < MEMORY_TIMEOUTS * timeout_us);
-                let mut earlier = 0;
-                let is_undo = !is_for_priority && std::mem::take(&mut past.may_undo);
-                if !is_undo && !transfer.reason.is_failure() {
-                    earlier =
-                        past.transfers.iter().filter(|(to, _)| *to == transfer.target).count();
-                    past.transfers.push((transfer.target, now));
-                }
-                let is_for_connectivity = transfer.reason == TransferReason::Connectivity;
-                let backoffs = if is_for_connectivity { 1 } else { earlier.min(4) as u32 };
-                let is_stalled = transfer.reason == TransferReason::Stalled;
-                let since = if is_stalled { past.elected_at } else { past.waits_since };
-                let waited_us = now.since_us(since);
-                past.waits_since = now;
-                let min_us = 2 * timeout_us * 4_u64.pow(backoffs);
+                let (waited_us, min_us) =
+                    past.on_transfer(now, transfer.target, transfer.reason, timeout_us);
                 return moment.judge.require(Rule::TransfersBounded, waited_us >= min_us, || {
-                    format!(
-                        "{member:?} waits {waited_us} us after {earlier} attempts: {transfer:?}"
-                    )
+                    format!("{member:?} waits {waited_us} us of {min_us}: {transfer:?}")
                 });
             }
             _ => {}
         }
         Ok(())
+    }
+}
+
+impl Past {
+    /// Records an automatic transfer. Returns the time that the member has waited before it, and
+    /// the time that it had to wait, in microseconds.
+    fn on_transfer(
+        &mut self,
+        now: Time,
+        target: NodeId,
+        reason: TransferReason,
+        timeout_us: u64,
+    ) -> (u64, u64) {
+        self.transfers.retain(|&(_, at)| now.since_us(at) < MEMORY_TIMEOUTS * timeout_us);
+        let mut earlier = 0;
+        let is_undo = reason != TransferReason::Priority && std::mem::take(&mut self.may_undo);
+        if !is_undo && !reason.is_failure() {
+            earlier = self.transfers.iter().filter(|(to, _)| *to == target).count();
+            self.transfers.push((target, now));
+        }
+        let backoffs =
+            if reason == TransferReason::Connectivity { 1 } else { earlier.min(4) as u32 };
+        let since =
+            if reason == TransferReason::Stalled { self.elected_at } else { self.waits_since };
+        self.waits_since = now;
+        (now.since_us(since), 2 * timeout_us * 4_u64.pow(backoffs))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stall_may_end_a_transfer_in_progress() {
+        let target = NodeId::new(2).unwrap();
+        let is_allowed = |reason| {
+            let mut past = Past::default();
+            past.on_transfer(Time(20), target, TransferReason::SlowDisk, 10);
+            let (waited_us, min_us) = past.on_transfer(Time(21), target, reason, 10);
+            waited_us >= min_us
+        };
+        assert!(is_allowed(TransferReason::Stalled));
+        assert!(!is_allowed(TransferReason::Congested));
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use tenure_disk::FaultKind;
 use tenure_raft::NodeId;
 use tenure_replica::{CheckpointDone, RecoveryError};
 use tenure_wal::WalError;
@@ -22,8 +23,8 @@ const ENOSPC: i32 = 28;
 pub(crate) struct RecoveryChecker {
     /// Whether the simulator has flipped a bit in any member's read of a checkpoint in this run.
     has_misread: bool,
-    /// For each member, the number of injected disk errors that have not stopped it yet.
-    disk_errors: BTreeMap<NodeId, u64>,
+    /// For each member, the number of injected ENOSPC errors that have explained no stop yet.
+    injected_enospc: BTreeMap<NodeId, u64>,
 }
 
 impl Checker for RecoveryChecker {
@@ -35,20 +36,21 @@ impl Checker for RecoveryChecker {
                 judge.require(Rule::Recovery, is_planned(error), || {
                     format!("{member} stops without cause: {error}")
                 })?;
-                // An injected disk error may be ENOSPC even for a write into allocated space. That
-                // counts as a failed disk, not as a full one, and explains one stop.
-                let is_for_space = is_for_a_segment(error);
-                let errors = self.disk_errors.entry(*member).or_default();
-                if *errors > 0 && !is_for_space {
-                    *errors -= 1;
+                if !has_reserve || errno(error) != Some(ENOSPC) || is_for_a_segment(error) {
                     return Ok(());
                 }
-                judge.require(Rule::FullDiskIsBorne, is_for_space || !has_reserve, || {
+                // An injected disk error may be ENOSPC even for a write into allocated space. That
+                // counts as a failed disk, not as a full one, and explains one stop.
+                let injected = self.injected_enospc.entry(*member).or_default();
+                let is_injected = std::mem::replace(injected, injected.saturating_sub(1)) > 0;
+                judge.require(Rule::FullDiskIsBorne, is_injected, || {
                     format!("{member} stops because its disk is full: {error}")
                 })
             }
-            Observation::Fault { member, fault: Fault::DiskFails { .. } } => {
-                *self.disk_errors.entry(*member).or_default() += 1;
+            Observation::Fault { member, fault: Fault::DiskFails { fault, .. } }
+                if fault.kind == FaultKind::NoSpace =>
+            {
+                *self.injected_enospc.entry(*member).or_default() += 1;
                 Ok(())
             }
             Observation::Fault { fault: Fault::DiskHasSpace, .. } => {
@@ -71,7 +73,11 @@ impl Checker for RecoveryChecker {
 
 /// Whether the error is of a kind that the simulator injects: EIO or ENOSPC.
 fn is_planned(error: &MemberError) -> bool {
-    error.io_error().is_some_and(|error| matches!(error.raw_os_error(), Some(EIO | ENOSPC)))
+    matches!(errno(error), Some(EIO | ENOSPC))
+}
+
+fn errno(error: &MemberError) -> Option<i32> {
+    error.io_error()?.raw_os_error()
 }
 
 /// Whether the error says that the log's disk is out of space. Such an error may legitimately

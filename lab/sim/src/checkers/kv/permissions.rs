@@ -23,8 +23,8 @@ use crate::workload::{Action, Content, OperationId, Response};
 struct Decided {
     allowed: bool,
     refused: bool,
-    /// Whether the write is in a session. It may then also be refused because its caller does not own
-    /// the session, which the checker `operations` models.
+    /// Whether the write is in a session. It may then also be refused because its caller does not
+    /// own the session, which the checker `operations` models.
     has_session: bool,
 }
 

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_kv::KvReplica;
-use tenure_raft::{NodeId, Quorum};
+use tenure_raft::{Configuration, NodeId, Quorum};
 use tenure_replica::{PeerMessage, ReplicaStatus};
 use tenure_sim_cluster::quorum::is_quorum;
 use tenure_store::{ClusterCommand, Command};
@@ -34,6 +34,20 @@ struct Known {
     /// The puts that the member should refuse, and has not responded to yet. They arrived in its
     /// current batch of input, while it knew that no quorum had free storage space.
     taken: BTreeSet<OperationId>,
+}
+
+impl Known {
+    /// Records that the members `short` of `configuration` lack space at the end of a batch of
+    /// input. Returns whether no quorum had space throughout that batch.
+    fn update(&mut self, configuration: &Configuration, short: &[NodeId]) -> bool {
+        let has_space = |id| !short.contains(&id);
+        self.is_full = !short.is_empty() && !is_quorum(configuration, Quorum::Commit, has_space);
+        // In one batch a snapshot may bring other voters, and a state that is found too large only
+        // at the end of that batch.
+        let earlier = std::mem::replace(&mut self.short, short.to_vec());
+        let was_free = |id| has_space(id) || !earlier.contains(&id);
+        self.is_full && !is_quorum(configuration, Quorum::Commit, was_free)
+    }
 }
 
 /// Checks three rules of the storage quota: all members compute the same state size at the same
@@ -120,8 +134,8 @@ impl Quota {
         })
     }
 
-    /// Records the size of the state after the entry at `index`, and checks that no unconditional put
-    /// changes a state that exceeds the quota.
+    /// Records the size of the state after the entry at `index`, and checks that no unconditional
+    /// put changes a state that exceeds the quota.
     fn on_committed(
         &mut self,
         judge: &Judge,
@@ -158,18 +172,9 @@ impl Quota {
         member: &MemberView<'_>,
         status: &ReplicaStatus,
     ) -> CheckResult {
-        let has_space = |id| !status.short.contains(&id);
-        let configuration = member.node().configuration();
-        let is_full =
-            !status.short.is_empty() && !is_quorum(configuration, Quorum::Commit, has_space);
         let known = self.members.entry(member.id()).or_default();
         let taken = std::mem::take(&mut known.taken);
-        // In one turn a snapshot may bring other voters, and a state that is found too large only
-        // at the end of that turn.
-        let was_free = |id| has_space(id) || !known.short.contains(&id);
-        let stayed_full = is_full && !is_quorum(configuration, Quorum::Commit, was_free);
-        known.is_full = is_full;
-        known.short.clone_from(&status.short);
+        let stayed_full = known.update(member.node().configuration(), &status.short);
         if !stayed_full {
             return Ok(());
         }
@@ -190,4 +195,20 @@ fn may_put(action: Action) -> bool {
         Action::Delete { .. } | Action::DeleteSome { .. } | Action::Compact { .. }
     );
     action.is_write() && !makes_space
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortage_that_a_snapshot_brings_counts_only_after_its_batch() {
+        let [one, two, three] = [1, 2, 3].map(|id| NodeId::new(id).unwrap());
+        let mut known = Known::default();
+        known.update(&Configuration::from_voters([one]), &[one]);
+        assert!(known.is_full);
+        let joined = Configuration::from_voters([one, two, three]);
+        assert!(!known.update(&joined, &[one, three]), "n3 had space when it took the put");
+        assert!(known.update(&joined, &[one, three]));
+    }
 }

@@ -14,7 +14,7 @@ use tenure_store::{Store, ValueError};
 use crate::checkers::checker::{Checker, Moment};
 use crate::checkers::judge::Judge;
 use crate::checkers::violation::CheckResult;
-use crate::observation::{Activity, Observation};
+use crate::observation::{Activity, MemberView, Observation};
 use crate::plan::Plan;
 use crate::rule::Rule;
 
@@ -23,16 +23,17 @@ use crate::rule::Rule;
 /// files must stay within its bound.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Values {
-    /// The members whose unsaved values may exceed the bound, because a checkpoint has failed.
+    /// The members whose unsaved values may exceed the bound, after a failed checkpoint or a
+    /// repair.
     backlogs: BTreeMap<NodeId, Backlog>,
 }
 
-/// The state of a member's unsaved values after a failed checkpoint.
+/// The state of a member whose unsaved values may exceed the bound.
 #[derive(Clone, Copy, Debug)]
 enum Backlog {
-    /// No checkpoint has succeeded since. Apply does not wait for the retry (ADR 12).
+    /// The last checkpoint has failed. Apply does not wait for the retry (ADR 12).
     Growing,
-    /// A checkpoint has succeeded, and the member has to switch to its files.
+    /// The values will be saved, and the bound applies again as soon as it holds.
     Draining,
 }
 
@@ -65,9 +66,7 @@ impl Checker for Values {
                     check_kept(judge, plan, member.id(), member.replica.store())
                 })
             }
-            Observation::Settled { member, .. } => {
-                self.check_bounded(judge, plan, member.id(), member.replica.store())
-            }
+            Observation::Settled { member, .. } => self.check_bounded(judge, plan, member),
             _ => Ok(()),
         }
     }
@@ -89,16 +88,30 @@ impl Values {
         &mut self,
         judge: &Judge,
         plan: &Plan,
-        member: NodeId,
-        store: &Store,
+        member: &MemberView<'_>,
     ) -> CheckResult {
+        let store = member.replica.store();
+        let is_repairing = member.replica.value_status().damaged > 0;
+        let member = member.id();
         // The last entry may cross the bound. It has up to two values, and may copy a third.
         let entry_bytes = 3 * plan.clients.value_bytes;
         let bytes = store.values().unsaved_bytes();
         let bound = 3 * plan.cluster.replica.max_unsaved_bytes + entry_bytes as u64;
+        if is_repairing {
+            // The values of a whole repair response become unsaved at once.
+            self.backlogs.entry(member).or_insert(Backlog::Draining);
+        }
         match self.backlogs.get(&member) {
-            Some(Backlog::Draining) if bytes <= bound => drop(self.backlogs.remove(&member)),
-            Some(Backlog::Growing | Backlog::Draining) => return Ok(()),
+            Some(Backlog::Draining) if bytes <= bound && !is_repairing => {
+                self.backlogs.remove(&member);
+            }
+            Some(Backlog::Growing | Backlog::Draining) => {
+                judge.skip(
+                    Rule::UnsavedValuesAreBounded,
+                    "a checkpoint has failed, or values are repaired",
+                );
+                return Ok(());
+            }
             None => {}
         }
         judge.require(Rule::UnsavedValuesAreBounded, bytes <= bound, || {

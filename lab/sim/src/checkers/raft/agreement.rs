@@ -112,13 +112,8 @@ impl Checker for Agreement {
                     Some((Before::from_node(node), Arriving::new(node, *from, envelope)));
                 Ok(())
             }
-            // The response of a log check releases an append that has arrived earlier.
             Observation::Arrived { member, .. } => {
-                let node = member.node();
-                if let Some(shown) = self.shown.get_mut(&(node.id(), node.current_term())) {
-                    shown.through = shown.through.max(node.log().commit_index());
-                    shown.take_early();
-                }
+                self.on_other_arrival(member.node());
                 Ok(())
             }
             Observation::Handled { member } => match self.arriving.take() {
@@ -228,6 +223,15 @@ impl Agreement {
                 shown.through = shown.through.max(snapshot.last_included.index);
             }
             _ => {}
+        }
+    }
+
+    /// Handles the arrival of a message that is not Raft's. The response of a log check releases an
+    /// append that has waited, for example for the snapshot before it.
+    fn on_other_arrival(&mut self, node: &Node) {
+        if let Some(shown) = self.shown.get_mut(&(node.id(), node.current_term())) {
+            shown.through = shown.through.max(node.log().commit_index());
+            shown.take_early();
         }
     }
 
@@ -376,6 +380,19 @@ mod tests {
             agreement.on_send(&Judge::default(), &accepted(1)).is_err(),
             "a member that has just started was shown nothing"
         );
+    }
+
+    #[test]
+    fn an_append_that_waited_for_committed_entries_may_be_acknowledged() {
+        let judge = Judge::default();
+        let mut agreement = Agreement::default();
+        let mut node = follower();
+        agreement.on_arrival(&node, &append(id(3, 3), &[id(4, 3)], 0));
+        // The entries before the append arrive without the checker's knowledge, as a snapshot's do.
+        node.step(Time(1), append(id(2, 1), &[id(3, 3)], 3));
+        assert!(agreement.on_send(&judge, &accepted(4)).is_err());
+        agreement.on_other_arrival(&node);
+        agreement.on_send(&judge, &accepted(4)).unwrap();
     }
 
     #[test]

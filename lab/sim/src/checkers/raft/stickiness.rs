@@ -36,7 +36,8 @@ impl Checker for Stickiness {
             }
             Observation::Handled { member } => {
                 let Some((from, before)) = self.disturbance.take() else { return Ok(()) };
-                moment.judge.require(Rule::LeaderStickiness, member.node().status().hard_state == before, || {
+                let is_unchanged = member.node().status().hard_state == before;
+                moment.judge.require(Rule::LeaderStickiness, is_unchanged, || {
                     let id = member.id();
                     format!(
                         "{id} has just heard its leader, and takes part in the election of {from}"

@@ -56,9 +56,9 @@ impl Checker for Transfers {
     }
 }
 
-/// Checks that `last`, the last entry of the leader `from`, is on the disk of `to`, to which it sends
-/// TimeoutNow. A target in a later term is exempt: it may have truncated its log, and ignores the
-/// message.
+/// Checks that `last`, the last entry of the leader `from`, is on the disk of `to`, to which it
+/// sends TimeoutNow. A target in a later term is exempt: it may have truncated its log, and ignores
+/// the message.
 fn check(judge: &Judge, disks: &Disks, from: &Node, last: EntryId, to: NodeId) -> CheckResult {
     let disk = disks.log_of(to);
     if disk.hard_state().current_term > from.current_term() {

@@ -54,14 +54,21 @@ impl Checker for Truncation {
                 check_needed(judge, member.node(), snapshot.last_included)
             }
             Observation::Settled { member, .. } => {
-                if member.node().is_apply_paused() {
-                    self.paused.insert(member.id());
-                } else if !member.node().is_installing() {
-                    self.paused.remove(&member.id());
-                }
+                let node = member.node();
+                self.on_settled(node.id(), node.is_apply_paused(), node.is_installing());
                 Ok(())
             }
             _ => Ok(()),
+        }
+    }
+}
+
+impl Truncation {
+    fn on_settled(&mut self, member: NodeId, is_apply_paused: bool, is_installing: bool) {
+        if is_apply_paused {
+            self.paused.insert(member);
+        } else if !is_installing {
+            self.paused.remove(&member);
         }
     }
 }
@@ -217,6 +224,17 @@ mod tests {
             check_needed(&Judge::default(), &node, id(1, 1)).unwrap_err().checker,
             Rule::TruncateOnlyOnConflict.name()
         );
+    }
+
+    #[test]
+    fn a_pause_counts_until_its_snapshot_is_installed_even_if_a_repair_ends_it() {
+        let member = NodeId::new(1).unwrap();
+        let mut checker = Truncation::default();
+        checker.on_settled(member, true, true);
+        checker.on_settled(member, false, true);
+        assert!(checker.paused.contains(&member));
+        checker.on_settled(member, false, false);
+        assert!(!checker.paused.contains(&member));
     }
 
     #[test]
