@@ -262,3 +262,17 @@ fn staggered(entries: u64, id: NodeId) -> u64 {
     let spread = entries / 8;
     (entries - spread).saturating_add(id.as_u64() % (2 * spread + 1))
 }
+
+#[cfg(test)]
+mod tests {
+    use tenure_sim_cluster::Modes;
+
+    use super::*;
+
+    #[test]
+    fn the_simulators_default_modes_are_those_of_a_member() {
+        let options = Options::new("a", "data", "a=http://127.0.0.1:7000");
+        let for_replica = options.for_replica(NodeId::new(1).unwrap());
+        assert_eq!(Modes::from_options(&for_replica, options.peer_relay), Some(Modes::DEFAULT));
+    }
+}

@@ -9,6 +9,8 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod modes;
+mod pairs;
 mod plan;
 mod swarm;
 
@@ -30,7 +32,9 @@ pub use clock::Clock;
 pub use cluster::{Cluster, Launch, Member, Process, Workers, Workload, machine_of, peer_urls};
 pub use disks::Disks;
 pub use hosted::{AnyReplica, AnyReply, CheckpointTask, Hosted, Task};
+pub use modes::Modes;
 pub use network::Network;
+pub use pairs::missing_pairs;
 pub use plan::{ClusterPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Slowdown};
 pub use tenure_random::{CERTAIN_PPM, Random};
 pub use trace::TraceHash;
