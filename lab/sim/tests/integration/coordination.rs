@@ -5,13 +5,13 @@
 
 use tenure_sim::{FaultPlan, Mark, Plan, Report};
 
-use crate::recorded::{replay, seeds};
+use crate::search::reach;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Replays `seeds` with crashes and partitions, after `change` has adjusted each plan.
-fn play(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Report> {
-    replay(seeds, marks, |seed| {
+/// Reaches `marks` with crashes and partitions, after `change` has adjusted each plan.
+fn play(marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Report> {
+    reach(marks, |seed| {
         let mut plan = Plan::typical(seed);
         (plan.cluster.members, plan.cluster.spares) = (3, 0);
         (plan.watchers, plan.lease_clients, plan.sessions) = (0, 0, 0);
@@ -35,7 +35,7 @@ fn play(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Repo
 #[test]
 fn l2_write_retried_until_acknowledged_is_executed_once() {
     let marks = [Mark::Unknown, Mark::ProcessCrashed, Mark::Partitioned];
-    play(seeds(&[31_003], 31_000..31_015), &marks, |plan| {
+    play(&marks, |plan| {
         plan.sessions = 100;
         plan.clients.timeout_us = plan.cluster.replica.raft.election_timeout_us;
         plan.cluster.network.loss_ppm = 50_000;
@@ -45,7 +45,7 @@ fn l2_write_retried_until_acknowledged_is_executed_once() {
 #[test]
 fn z1_z2_only_the_first_compare_and_swap_wins() {
     let marks = [Mark::Elected, Mark::ProcessCrashed];
-    play(seeds(&[32_008], 32_000..32_015), &marks, |plan| {
+    play(&marks, |plan| {
         plan.clients.keys = 2;
         plan.clients.weights.compare_and_swap = 10 * plan.clients.weights.put.max(1);
     });
@@ -54,7 +54,7 @@ fn z1_z2_only_the_first_compare_and_swap_wins() {
 #[test]
 fn z5_z6_multi_key_writes_are_atomic_and_reads_see_completed_writes() {
     let marks = [Mark::Elected, Mark::ProcessCrashed];
-    play(seeds(&[33_009], 33_000..33_015), &marks, |plan| {
+    play(&marks, |plan| {
         let most = 10 * plan.clients.weights.put.max(1);
         (plan.clients.weights.put_two, plan.clients.weights.get_all) = (most, most);
     });
@@ -65,7 +65,7 @@ fn z5_z6_multi_key_writes_are_atomic_and_reads_see_completed_writes() {
 #[test]
 fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     let marks = [Mark::Paused, Mark::LeaseRenewed, Mark::LeaseEnded, Mark::LockUsed];
-    play(seeds(&[34_004], 34_000..34_020), &marks, |plan| {
+    play(&marks, |plan| {
         plan.lease_clients = 6;
         plan.cluster.max_clock_drift_ppm = 50_000;
         plan.cluster.faults.pause_us = Some(3 * SECOND_US);
@@ -79,7 +79,7 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
 #[test]
 fn a2_a4_z4_z7_lock_passes_to_the_next_client_when_its_lease_expires() {
     let marks = [Mark::PowerLost, Mark::LeaseEnded, Mark::LockUsed];
-    play(seeds(&[35_005], 35_000..35_020), &marks, |plan| {
+    play(&marks, |plan| {
         plan.lease_clients = 6;
         plan.cluster.faults.power_loss_us = Some(4 * SECOND_US);
         plan.cluster.faults.total_outage_us = Some(8 * SECOND_US);

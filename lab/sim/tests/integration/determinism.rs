@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use tenure_sim::{Detail, Plan, Rule, run, run_traced};
 
-use crate::recorded::seeds;
+use crate::search::seeds;
 
 fn traced(seed: u64) -> (String, u64) {
     let mut plan = Plan::from_seed(seed);
@@ -23,7 +23,7 @@ fn traced(seed: u64) -> (String, u64) {
 
 #[test]
 fn same_seed_gives_the_same_trace() {
-    for seed in seeds(&[3, 4], 1..13) {
+    for seed in seeds(2) {
         let (first, first_hash) = traced(seed);
         let (second, second_hash) = traced(seed);
         assert!(first.lines().count() > 50, "seed {seed} tells something");

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use tenure_sim::{Activity, Observation, Plan, Run};
 
-use crate::recorded::seeds;
+use crate::search::seeds;
 
 /// Returns the plan of a seed, with a short phase of faults. Such plans exercise everything that a
 /// cloned run could share with its original by mistake: disks, logs, checkpoints, clients and
@@ -18,7 +18,7 @@ fn plan(seed: u64) -> Plan {
 
 #[test]
 fn fork_at_any_time_gives_the_same_trace() {
-    for seed in seeds(&[3], 1..13) {
+    for seed in seeds(1) {
         let untouched = Run::new(plan(seed)).finish().unwrap();
         let mut original = Run::new(plan(seed));
         for moment_us in [0, 1_000, 700_000, 1_900_000, 3_999_000, 4_100_000] {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use tenure_sim::{Action, Activity, ClientResponse, Intervention, Observation, Plan, Rule, Run};
 
-use crate::recorded::seeds;
+use crate::search::seeds;
 
 const HALF_US: u64 = 2_000_000;
 
@@ -35,7 +35,7 @@ fn played(seed: u64, interventions: &[(u64, Intervention)], until_us: u64) -> (V
 
 #[test]
 fn intervention_changes_only_later_events() {
-    for seed in seeds(&[1], 1..5) {
+    for seed in seeds(1) {
         let cut = [(HALF_US, Intervention::Cut { links: vec![(0, 1), (1, 2), (2, 0)] })];
         let (untouched, hash) = played(seed, &[], HALF_US);
         let (past, other_hash) = played(seed, &cut, HALF_US);

@@ -12,5 +12,6 @@ mod members;
 mod persistence;
 mod placement;
 mod recorded;
+mod search;
 mod seeds;
 mod zookeeper;

@@ -4,13 +4,13 @@
 
 use tenure_sim::{ClientPlan, DiskPlan, FaultPlan, Mark, Plan, Report};
 
-use crate::recorded::{replay, seeds};
+use crate::search::reach;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Replays `seeds` with ten seconds of typical faults, after `change` has adjusted each plan.
-fn play(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Report> {
-    replay(seeds, marks, |seed| {
+/// Reaches `marks` with ten seconds of typical faults, after `change` has adjusted each plan.
+fn play(marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Report> {
+    reach(marks, |seed| {
         let mut plan = Plan::typical(seed);
         plan.faults_us = 10 * SECOND_US;
         change(&mut plan);
@@ -24,7 +24,7 @@ fn play(seeds: Vec<u64>, marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Repo
 fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
     let marks =
         [Mark::PowerLost, Mark::ProcessCrashed, Mark::CrashedMidJob, Mark::CrashedInRecovery];
-    play(seeds(&[11_005], 11_000..11_010), &marks, |plan| {
+    play(&marks, |plan| {
         plan.cluster.disks = DiskPlan { mean_sync_us: 5_000, ..plan.cluster.disks.clone() };
         plan.cluster.faults = FaultPlan {
             power_loss_us: Some(2 * SECOND_US),
@@ -42,7 +42,7 @@ fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
 #[test]
 fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
     let marks = [Mark::EntriesLoaded, Mark::SnapshotInstalled, Mark::CheckpointExtended];
-    play(seeds(&[12_006], 12_000..12_010), &marks, |plan| {
+    play(&marks, |plan| {
         plan.cluster.faults = FaultPlan {
             process_crash_us: Some(3 * SECOND_US),
             mean_down_us: 2 * SECOND_US,
@@ -61,7 +61,7 @@ fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
 fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     const VALUE_BYTES: usize = 700;
     let marks = [Mark::CheckpointExtended, Mark::SnapshotInstalled, Mark::PowerLost];
-    let reports = play(seeds(&[13_004], 13_000..13_008), &marks, |plan| {
+    let reports = play(&marks, |plan| {
         plan.faults_us = 20 * SECOND_US;
         plan.clients =
             ClientPlan { think_us: 20_000, value_bytes: VALUE_BYTES, ..plan.clients.clone() };
@@ -87,7 +87,7 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
 #[test]
 fn p3_deleted_and_compacted_keys_do_not_reappear() {
     let marks = [Mark::CheckpointExtended, Mark::PowerLost];
-    play(seeds(&[14_002], 14_000..14_015), &marks, |plan| {
+    play(&marks, |plan| {
         plan.cluster.faults = FaultPlan {
             process_crash_us: Some(SECOND_US),
             power_loss_us: Some(2 * SECOND_US),
@@ -105,7 +105,7 @@ fn p3_deleted_and_compacted_keys_do_not_reappear() {
 fn l1_operations_on_any_member_are_linearizable() {
     let marks =
         [Mark::Partitioned, Mark::Paused, Mark::ReadCompleted, Mark::Forwarded, Mark::Unknown];
-    let reports = play(seeds(&[15_000, 15_001], 15_000..15_010), &marks, |plan| {
+    let reports = play(&marks, |plan| {
         plan.cluster.faults = FaultPlan {
             partition_us: Some(2 * SECOND_US),
             mean_partition_us: SECOND_US,
@@ -133,7 +133,7 @@ fn l3_read_index_reads_are_never_stale() {
         Mark::Partitioned,
         Mark::Paused,
     ];
-    play(seeds(&[16_009], 16_000..16_015), &marks, |plan| {
+    play(&marks, |plan| {
         plan.cluster.faults = FaultPlan {
             partition_us: Some(2 * SECOND_US),
             mean_partition_us: 3 * SECOND_US,
