@@ -23,7 +23,8 @@ use crate::stdout::print_line;
 const REDRAW: Duration = Duration::from_millis(200);
 /// The default number of seeds to run.
 const DEFAULT_SEEDS: u64 = 100;
-/// The number of seeds in which the subject of every rule must occur, unless flags change the plans.
+/// The number of seeds in which every rule's subject and every coverage mark must occur, unless
+/// flags change the plans.
 const SEEDS_FOR_ALL_RULES: u64 = 2_000;
 /// The name under which a failed assertion is reported, like the violation of a rule.
 const ASSERTION: &str = "assertion";
@@ -324,14 +325,16 @@ impl Totals {
         }
     }
 
-    /// Describes each rule that has judged too few of the runs. `changes` are the flags with which
-    /// the runs were played.
-    fn blind_rules(&self, changes: &Changes) -> Vec<String> {
+    /// Describes each rule that has judged too few of the runs, and each situation that they should
+    /// have reached. `changes` are the flags with which the runs were played.
+    fn blind_spots(&self, changes: &Changes) -> Vec<String> {
         let mut lines: Vec<String> =
             self.verdicts.blind().iter().map(ToString::to_string).collect();
         if self.runs >= SEEDS_FOR_ALL_RULES && changes.is_empty() {
             let idle = self.verdicts.never_judged().into_iter();
             lines.extend(idle.map(|rule| format!("{rule} has judged none of the runs")));
+            let missing = self.coverage.missing().into_iter();
+            lines.extend(missing.map(|mark| format!("no run has reached the situation {mark:?}")));
         }
         lines
     }
@@ -365,8 +368,8 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     let totals = play_on_threads(arguments, first, count, jobs, began);
     print_line(&totals.verdicts.to_string());
     print_line(&totals.line(count, began.elapsed()));
-    let blind_rules = totals.blind_rules(&arguments.changes);
-    for line in &blind_rules {
+    let blind_spots = totals.blind_spots(&arguments.changes);
+    for line in &blind_spots {
         print_line(line);
     }
     for failure in &totals.failures {
@@ -377,7 +380,7 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     {
         shrink_failure(arguments, failure.clone());
     }
-    if !totals.failures.is_empty() || !blind_rules.is_empty() {
+    if !totals.failures.is_empty() || !blind_spots.is_empty() {
         return ExitCode::FAILURE;
     }
     let missing = totals.coverage.missing();
@@ -536,9 +539,9 @@ mod tests {
         verdicts.remove("calm");
         (0..100).for_each(|_| totals.verdicts.add(&verdicts));
         let skipped = "progress has skipped 100 of the 100 runs with its subject, over a fifth";
-        assert_eq!(totals.blind_rules(&changes), [skipped]);
+        assert_eq!(totals.blind_spots(&changes), [skipped]);
         totals.runs = SEEDS_FOR_ALL_RULES;
-        assert!(totals.blind_rules(&changes).contains(&"calm has judged none of the runs".into()));
+        assert!(totals.blind_spots(&changes).contains(&"calm has judged none of the runs".into()));
     }
 
     #[test]

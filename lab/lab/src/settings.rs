@@ -251,6 +251,7 @@ impl Settings {
         plan.cluster.faults = FaultPlan { mean_down_us: MILLISECOND_US, ..FaultPlan::default() };
         plan.cluster.max_clock_drift_ppm = 0;
         plan.cluster.mean_apply_us = 0;
+        plan.max_inline_keys = 256;
         plan.cluster.publish_names = false;
         plan.rules_off = vec![Rule::Calm];
         self.set_replica(&mut plan);
@@ -267,9 +268,11 @@ impl Settings {
             disk_stall_timeout_us: 2 * self.election * MILLISECOND_US,
             ..tenure_raft::Options::default()
         };
-        if self.placement > 0 {
-            replica.leader_placement = LeaderPlacement::On;
-        }
+        // A scene shows one mechanism at a time, so it begins with plain Raft.
+        replica.suspect_silent_leader = false;
+        replica.bootstrap_timeout_us = 0;
+        replica.leader_placement =
+            if self.placement > 0 { LeaderPlacement::On } else { LeaderPlacement::Off };
         replica.early_commit = if self.early == 1 { EarlyCommit::Always } else { EarlyCommit::Off };
         if self.batch > 0 {
             // The approximate size of a write in a scene. A message can always carry one entry,

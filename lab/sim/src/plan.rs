@@ -10,6 +10,7 @@ use crate::rule::Rule;
 
 /// The parameters of a run, all fixed before it begins. All further randomness comes from the seed.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a parameter")]
 pub struct Plan {
     /// The seed, the members with their network and disks, and the faults.
     pub cluster: ClusterPlan,
@@ -35,6 +36,10 @@ pub struct Plan {
     pub lease_clients: usize,
     /// The number of ZooKeeper clients.
     pub zookeeper_clients: usize,
+    /// Whether members serve every znode read linearizably, as if it followed a sync.
+    pub has_linearizable_znode_reads: bool,
+    /// Whether ZooKeeper clients set, read and remove quotas.
+    pub has_znode_quotas: bool,
     /// The number of auth users besides `root`. Simulated operators change their permissions during
     /// the run. If it is 0, authentication is never enabled.
     pub users: usize,
@@ -47,21 +52,13 @@ pub struct Plan {
     /// member randomly picks three settings at every start: the minimum size of such a value, the
     /// file size and the cache size.
     pub has_value_files: bool,
+    /// Whether the run ends with a test of leader placement, which takes 84 election timeouts.
+    pub tests_placement: bool,
     /// The rules whose violations are ignored.
     pub rules_off: Vec<Rule>,
 }
 
 impl Plan {
-    /// Whether members serve every znode read linearizably, as if it followed a sync.
-    pub(crate) fn has_linearizable_znode_reads(&self) -> bool {
-        self.zookeeper_clients > 0 && self.cluster.seed.is_multiple_of(5)
-    }
-
-    /// Whether ZooKeeper clients set, read and remove quotas.
-    pub fn has_znode_quotas(&self) -> bool {
-        self.zookeeper_clients > 0 && self.cluster.seed % 3 == 2
-    }
-
     /// A short description of the plan in one line.
     pub fn summary(&self) -> String {
         let ClusterPlan { members, spares, network, faults, .. } = &self.cluster;
@@ -131,7 +128,7 @@ pub struct ClientPlan {
 }
 
 /// The relative frequency of each kind of client operation.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 pub struct Weights {
     /// The weight of puts of one key.
     pub put: u64,

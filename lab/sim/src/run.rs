@@ -135,8 +135,9 @@ enum Phase {
     Probing,
     /// The members have to send all their queued messages.
     Sending,
-    /// The messages that are in flight have to arrive, which they will by this simulated time. Later
-    /// messages do not count: the members send some periodically, so the network may never be idle.
+    /// The messages that are in flight have to arrive, which they will by this simulated time.
+    /// Later messages do not count: the members send some periodically, so the network may never be
+    /// idle.
     Draining { until_us: u64 },
     /// All members have to follow one leader.
     Led,
@@ -379,13 +380,7 @@ impl Run {
             Phase::Led => quiescence::agreed_leader(world).is_some(),
             // An earlier request may still remove the member.
             Phase::Changing => self.moved.is_none_or(|(id, before)| {
-                // The member responds when it has applied the change, which may reach it only in a
-                // snapshot.
-                let may_be_late = MAX_CHECKPOINT_WAITS * quiescence::checkpoint_us(world)
-                    > world.workload.plan.cluster.replica.request_timeout_us;
-                world.changes_made() != before
-                    || may_be_late && quiescence::has_moved(world, id)
-                    || !world.history.configuration().is_member(id)
+                world.changes_made() != before || !world.history.configuration().is_member(id)
             }),
             Phase::Resting => quiescence::is_at_rest(world),
             Phase::Before | Phase::Faults | Phase::LastChange | Phase::Placing | Phase::Over => {
@@ -490,9 +485,22 @@ impl Run {
         let is_storm = events - time_limit.since_events > MAX_IDLE_EVENTS;
         let is_lost = is_storm
             || now_us >= time_limit.last_deadline_us.min(time_limit.since_us + time_limit.for_us);
-        if is_lost {
+        if is_lost && self.is_response_late() {
+            let reason = "the response waits for a slow snapshot";
+            quiescence::show_untested(&mut self.world, Goal::Change, reason);
+        } else if is_lost {
             quiescence::show_stuck(&mut self.world, self.phase.goal(), idle_us);
         }
         is_lost
+    }
+
+    /// Whether the last membership change is committed, and its response may wait for a snapshot.
+    /// The member responds when it has applied the change, which may reach it only in a snapshot.
+    fn is_response_late(&self) -> bool {
+        let world = &self.world;
+        let (Phase::Changing, Some((id, _))) = (self.phase, self.moved) else { return false };
+        let snapshot_us = MAX_CHECKPOINT_WAITS * quiescence::checkpoint_us(world);
+        quiescence::has_moved(world, id)
+            && snapshot_us > world.workload.plan.cluster.replica.request_timeout_us
     }
 }

@@ -74,13 +74,6 @@ impl NetworkPlan {
         }
     }
 
-    /// Draws whether, and how soon, machines relay. `timeout_us` is the election timeout. Most runs
-    /// have no relays, so that Raft itself meets partial partitions.
-    pub fn draw_relays(&mut self, random: &mut Random, timeout_us: u64) {
-        let after_us = random.pick(&[timeout_us / 20, timeout_us / 2, 2 * timeout_us]);
-        self.relay_after_us = random.chance(CERTAIN_PPM / 4).then_some(after_us);
-    }
-
     /// The time within which most requests get their response, in microseconds.
     pub fn round_trip_us(&self) -> u64 {
         2 * (self.min_delay_us + 2 * self.mean_extra_delay_us)
@@ -121,9 +114,7 @@ impl DiskPlan {
 }
 
 impl FaultPlan {
-    /// Draws random fault rates for a run, scaled by the election timeout. Full disks, forged
-    /// messages and redelivered old messages have their own functions, so that a caller can draw
-    /// them from separate random streams.
+    /// Draws random fault rates for a run, scaled by the election timeout.
     pub fn draw(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
         let timeout_us = election_timeout_us;
         let ask_any_member = random.chance(400_000);
@@ -154,42 +145,19 @@ impl FaultPlan {
             clock_change_us: rate(random, 800_000, 4 * timeout_us, 20 * timeout_us),
             member_change_us: rate(random, 600_000, timeout_us, 30 * timeout_us),
             ask_any_member,
-            read_replica_ppm: 0,
+            read_replica_ppm: random.pick(&[0, 0, 0, 500_000, 900_000]),
             disk_loss_us: rate(random, never_lost_ppm, 10 * timeout_us, 60 * timeout_us),
             rot_us: rate(random, never_lost_ppm, 4 * timeout_us, 60 * timeout_us),
             bad_sectors_ppm: 0,
-            full_disk_us: None,
-            mean_full_disk_us: 0,
-            unknown_peer_us: None,
-            replay_us: None,
-            slowdown_us: None,
-            priority_change_us: None,
+            full_disk_us: rate(random, 700_000, 2 * timeout_us, 30 * timeout_us),
+            mean_full_disk_us: random.pick(&[timeout_us / 2, 4 * timeout_us, 20 * timeout_us]),
+            unknown_peer_us: rate(random, 700_000, timeout_us / 8, 4 * timeout_us),
+            replay_us: rate(random, 600_000, timeout_us / 4, 8 * timeout_us),
+            slowdown_us: rate(random, 600_000, 2 * timeout_us, 16 * timeout_us),
+            priority_change_us: rate(random, 700_000, 4 * timeout_us, 30 * timeout_us),
             at_leader_ppm: random.pick(&[0, 500_000, 900_000]),
             targeted_ppm: random.pick(&[0, 0, 0, 200_000, 600_000]),
         }
-    }
-
-    /// Draws how often, and for how long, disks are full. `timeout_us` is the election timeout.
-    pub fn draw_full_disks(&mut self, random: &mut Random, timeout_us: u64) {
-        self.full_disk_us = rate(random, 700_000, 2 * timeout_us, 30 * timeout_us);
-        self.mean_full_disk_us = random.pick(&[timeout_us / 2, 4 * timeout_us, 20 * timeout_us]);
-    }
-
-    /// Draws how often a non-member sends forged messages. `timeout_us` is the election timeout.
-    pub fn draw_unknown_peers(&mut self, random: &mut Random, timeout_us: u64) {
-        self.unknown_peer_us = rate(random, 700_000, timeout_us / 8, 4 * timeout_us);
-    }
-
-    /// Draws how often machines become slow, and priorities change. `timeout_us` is the election
-    /// timeout.
-    pub fn draw_placement(&mut self, random: &mut Random, timeout_us: u64) {
-        self.slowdown_us = rate(random, 200_000, 2 * timeout_us, 16 * timeout_us);
-        self.priority_change_us = rate(random, 400_000, 4 * timeout_us, 30 * timeout_us);
-    }
-
-    /// Draws how often old messages are delivered again. `timeout_us` is the election timeout.
-    pub fn draw_replays(&mut self, random: &mut Random, timeout_us: u64) {
-        self.replay_us = rate(random, 600_000, timeout_us / 4, 8 * timeout_us);
     }
 }
 

@@ -50,15 +50,14 @@ pub(crate) struct KvWorkload {
 
 impl KvWorkload {
     pub(crate) fn new(plan: Plan, random: Random) -> KvWorkload {
-        // Drawn separately: without them the rest of the run is unchanged.
-        let mut waiting = Random::new(plan.cluster.seed ^ 0x7a17);
+        let stream = |name| Random::stream(plan.cluster.seed, name);
         KvWorkload {
             clients: Clients::new(&plan, random),
-            watchers: Watchers::new(plan.watchers, plan.clients.keys, waiting.split()),
-            lease_clients: LeaseClients::new(plan.lease_clients, waiting.split()),
+            watchers: Watchers::new(plan.watchers, plan.clients.keys, stream("watchers")),
+            lease_clients: LeaseClients::new(plan.lease_clients, stream("lease clients")),
             zookeeper: ZooKeeper::new(&plan),
-            auth_admins: AuthAdmins::new(plan.users, plan.clients.keys, waiting.split()),
-            tenant_admin: TenantAdmin::new(&plan, waiting.split()),
+            auth_admins: AuthAdmins::new(plan.users, plan.clients.keys, stream("auth admins")),
+            tenant_admin: TenantAdmin::new(&plan, stream("tenant admin")),
             quota_store: plan.cluster.replica.quota_bytes.map(|_| Store::new()),
             observers: Observers::new(&plan),
             plan,

@@ -5,7 +5,7 @@
 
 use tenure_raft::{Term, Time};
 use tenure_replica::{LeaderPlacement, MemberChange};
-use tenure_sim_cluster::Slowdown;
+use tenure_sim_cluster::{Random, Slowdown};
 
 use super::{World, healing, quiescence};
 use crate::coverage::Mark;
@@ -64,8 +64,9 @@ impl Counts {
 }
 
 impl PlacementTest {
-    /// Returns the test, or `None` if placement is off or the cluster has too few voters for it. The
-    /// test is skipped if a slowdown would not stand out, or a quorum would need the slow member.
+    /// Returns the test, or `None` if placement is off or the cluster has too few voters for it.
+    /// The test is skipped if a slowdown would not stand out, or a quorum would need the slow
+    /// member.
     pub(crate) fn new(world: &mut World) -> Option<PlacementTest> {
         let plan = &world.workload.plan.cluster;
         let is_fast = plan.network.mean_extra_delay_us <= 1_000
@@ -77,7 +78,8 @@ impl PlacementTest {
         let count = voters(world).len();
         let has_plain_quorums =
             configured.quorums().is_none() && configured.total_votes() == count as u64;
-        if plan.replica.leader_placement != LeaderPlacement::On || count < 3 {
+        let is_on = plan.replica.leader_placement == LeaderPlacement::On;
+        if !world.workload.plan.tests_placement || !is_on || count < 3 {
             return None;
         }
         if !is_fast {
@@ -121,13 +123,16 @@ impl PlacementTest {
         }
         let now = Counts::from_world(world);
         let before = std::mem::replace(&mut self.before, now);
-        if now.term.0 != before.term.0 + now.transfers - before.transfers {
+        let has_elected = now.term.0 != before.term.0 + now.transfers - before.transfers;
+        // Behind a black hole, the leader may be replaced by either means.
+        if has_elected && self.stage != Stage::BlackHole {
             return skip(world, "there was an election, or a transfer has failed");
         }
         self.check(world, leader, now.automatic_transfers - before.automatic_transfers);
 
         let follower = voters(world).into_iter().find(|&voter| voter != leader)?;
-        let slowdown = Slowdown::OF_LATENCY[(world.workload.plan.cluster.seed % 3) as usize];
+        let seed = world.workload.plan.cluster.seed;
+        let slowdown = Random::stream(seed, "placement test").pick(&Slowdown::OF_LATENCY);
         self.stage = match self.stage {
             Stage::WarmUp => {
                 self.favourite = follower;
@@ -156,6 +161,10 @@ impl PlacementTest {
                 world.resume(leader);
                 world.hand_over(leader, Some(world.members[follower].id));
                 Stage::OtherChosen
+            }
+            // Entries cannot pass a relay behind a black hole either.
+            Stage::OtherChosen if is_relay(world, leader) => {
+                return skip(world, "the leader behind the black hole is the only relay");
             }
             Stage::OtherChosen => {
                 self.favourite = leader;

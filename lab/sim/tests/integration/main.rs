@@ -11,7 +11,7 @@ mod interventions;
 mod members;
 mod persistence;
 mod placement;
-mod recorded;
+mod regressions;
 mod search;
 mod seeds;
 mod zookeeper;

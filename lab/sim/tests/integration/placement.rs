@@ -1,21 +1,34 @@
 //! Leader placement.
 
-use tenure_replica::LeaderPlacement;
-use tenure_sim::{Mark, Plan};
+use tenure_sim::{Mark, Plan, Report, Run, Verdict};
 
-use crate::recorded::{replay, seeds};
+use crate::search::{finish, search};
 
-/// The three seeds have slow links, a slow disk and a lack of CPU time.
-#[test]
-fn leadership_moves_once_each_for_a_priority_a_slow_member_and_a_black_hole() {
-    let reports = replay(seeds(&[3, 4, 5], 1..301), &[Mark::Slowed], |seed| {
-        let mut plan = Plan::typical(seed);
-        plan.faults_us = 1_000_000;
-        plan.cluster.replica.leader_placement = LeaderPlacement::On;
-        plan
-    });
-    for report in reports {
-        // The successor of the stalled leader may pass leadership on to the member with a priority.
-        assert!((3..=4).contains(&report.coverage.count(Mark::AutomaticTransfer)));
+/// Plays a run on fast hardware, which ends with the test of leader placement.
+fn play(seed: u64, has_relays: bool) -> Report {
+    let mut plan = Plan::typical(seed);
+    plan.faults_us = 1_000_000;
+    plan.tests_placement = true;
+    if !has_relays {
+        plan.cluster.network.relay_after_us = None;
     }
+    finish(Run::new(plan))
+}
+
+#[test]
+fn leadership_moves_for_a_priority_a_slow_member_and_a_black_hole() {
+    search("all stages of the test", |seed| {
+        let report = play(seed, false);
+        let is_complete = report.verdicts.get("leader-moves") == Some(&Verdict::Passed);
+        // The successor of the stalled leader may pass leadership on to the member with a priority.
+        assert!(!is_complete || (2..=4).contains(&report.coverage.count(Mark::AutomaticTransfer)));
+        is_complete
+    });
+}
+
+/// The successor of such a leader cannot replicate through it, and rightly hands leadership back.
+#[test]
+fn a_slow_leader_that_is_the_only_relay_need_not_move() {
+    let skipped = Verdict::Skipped("the slow leader is the only relay");
+    search("such a leader", |seed| play(seed, true).verdicts.get("leader-moves") == Some(&skipped));
 }

@@ -8,7 +8,7 @@ use tenure_kv::zookeeper::{Output, Response};
 use tenure_sim::{Activity, Intervention, Observation, Plan, Rule, Run, Traffic, ZooKeeperAction};
 use tenure_store::znodes::Code;
 
-use crate::recorded::seeds;
+use crate::search::{finish, search, seeds};
 
 const START_US: u64 = 5_000_000;
 const LASTS_US: u64 = 20_000_000;
@@ -60,7 +60,7 @@ fn stall(machine: usize) -> Intervention {
 
 #[test]
 fn pings_get_a_response_while_the_disks_of_a_quorum_stall() {
-    for seed in seeds(&[1], 1..4) {
+    for seed in seeds(1) {
         for machines in [&[0, 1, 2][..], &[0, 1], &[1, 2], &[0, 2]] {
             let faults: Vec<_> = machines.iter().copied().map(stall).collect();
             assert_eq!(disconnected(seed, &faults), [false; 3], "seed {seed}, {machines:?}");
@@ -83,13 +83,10 @@ fn a_member_stops_responding_if_it_is_cut_off_or_only_its_own_disk_stalls() {
 #[test]
 fn quotas_reject_writes_and_report_their_usage_under_faults() {
     let seen = Rc::new(RefCell::new(BTreeSet::new()));
-    for seed in seeds(&[98, 134], 0..200) {
-        let plan = Plan::from_seed(seed);
-        if !plan.has_znode_quotas() {
-            continue;
-        }
+    search("a rejected write, a rejected multi, and a quota's usage", |seed| {
+        let plan = Plan { zookeeper_clients: 8, has_znode_quotas: true, ..Plan::typical(seed) };
         let mut run = Run::new(plan);
-        let seen = Rc::clone(&seen);
+        let listener = Rc::clone(&seen);
         run.listen(Box::new(move |_, observation| {
             let Observation::Workload(Activity::ZooKeeper { traffic, .. }) = observation else {
                 return;
@@ -101,13 +98,9 @@ fn quotas_reject_writes_and_report_their_usage_under_faults() {
                 Ok(Response::Node(node)) if node.data() == Some(b"count=2,bytes=6") => "usage",
                 _ => return,
             };
-            seen.borrow_mut().insert((seed, situation));
+            listener.borrow_mut().insert(situation);
         }));
-        run.finish().unwrap_or_else(|failure| panic!("{failure}"));
-    }
-    let seen = Vec::from_iter(seen.take());
-    let complete = seen.chunk_by(|one, next| one.0 == next.0).filter(|of_seed| of_seed.len() == 3);
-    let complete: Vec<u64> = complete.map(|of_seed| of_seed[0].0).collect();
-    println!("seeds to record: one of {complete:?}");
-    assert!(!complete.is_empty(), "no seed reaches all three situations: {seen:?}");
+        finish(run);
+        seen.borrow().len() == 3
+    });
 }

@@ -60,7 +60,11 @@ impl<W: Workload> Cluster<W> {
         for without in self.exclusion_order(&machines) {
             let smaller: Vec<usize> =
                 machines.iter().copied().filter(|&member| member != without).collect();
-            if decides(&in_question, &smaller, self) && self.can_elect(&smaller) {
+            // A founder with an empty log votes only after a handshake with all other founders, so
+            // its vote does not count here.
+            let mut voting = smaller.clone();
+            voting.retain(|&member| !self.has_empty_log(self.members[member].id));
+            if decides(&in_question, &voting, self) && self.can_elect(&voting) {
                 machines = smaller;
             }
         }

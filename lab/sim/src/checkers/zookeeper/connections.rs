@@ -219,7 +219,7 @@ impl Connections {
                     &self.model,
                     *zxid,
                     result,
-                    moment.plan.has_linearizable_znode_reads(),
+                    moment.plan.has_linearizable_znode_reads,
                 )?;
                 let Some(Session { id, timeout_ms, .. }) = connection.session else {
                     return Ok(());

@@ -40,8 +40,8 @@ struct Wire {
 
 impl ZooKeeper {
     pub(crate) fn new(plan: &Plan) -> ZooKeeper {
-        let mut random = Random::new(plan.cluster.seed ^ 0x200c);
-        let mut for_quotas = Random::new(plan.cluster.seed ^ 0x9007a);
+        let mut random = Random::stream(plan.cluster.seed, "zookeeper clients");
+        let mut for_quotas = Random::stream(plan.cluster.seed, "znode quotas");
         let client = |number| {
             let behavior = if number % 2 == 1 { Behavior::Idle } else { Behavior::Busy };
             let mut client = ZooKeeperClient::new(
@@ -49,7 +49,7 @@ impl ZooKeeper {
                 behavior,
                 random.split(),
             );
-            client.quota_random = plan.has_znode_quotas().then(|| for_quotas.split());
+            client.quota_random = plan.has_znode_quotas.then(|| for_quotas.split());
             client.empties_znodes = plan.has_tenant_admin;
             (number, client)
         };
@@ -189,7 +189,7 @@ fn on_frame(world: &mut World, member: usize, connection: u64, frame: Frame) {
     let port = front_end.zookeeper.get_or_insert_with(|| {
         let mut processor = Processor::new(
             replica.store().tree().clone(),
-            world.workload.plan.has_linearizable_znode_reads(),
+            world.workload.plan.has_linearizable_znode_reads,
         );
         // The members' flags differ, and their states must not.
         processor.enforce_quotas(member % 3 != 1);

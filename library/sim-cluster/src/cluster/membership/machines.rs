@@ -78,11 +78,19 @@ impl<W: Workload> Cluster<W> {
         let is_asked = self.operators.open_changes > 0;
         // A learner can become a voter a moment later, before its loss is noticed.
         let is_learner = committed.learners.contains_key(&id);
+        // A founder with an empty log votes only after a handshake with all other founders.
+        let may_be_awaited = committed.members().any(|other| self.has_empty_log(other));
         is_settled
+            && !may_be_awaited
             && !is_asked
             && !is_learner
             && self.operators.restartable.contains(&member)
             && can_decide(committed, |other| other != id)
+    }
+
+    /// Whether the member `id` has stored no entry yet.
+    pub(crate) fn has_empty_log(&self, id: NodeId) -> bool {
+        self.history.disks.log_of(id).last().index.0 == 0
     }
 
     /// Permanently takes down a random member together with its disk, if the cluster can tolerate

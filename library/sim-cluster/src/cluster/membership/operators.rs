@@ -130,7 +130,19 @@ impl<W: Workload> Cluster<W> {
                 .collect(),
         };
         draft.change(&mut self.nemesis.random, &available);
-        let Draft { voters, mut learners } = draft;
+        let Draft { mut voters, mut learners } = draft;
+        // A member with an empty log may have lost its disk, so it votes for no candidate with
+        // entries. A new member must therefore begin as a learner.
+        voters.retain(|&(id, votes)| {
+            let may_vote = current.is_voter(id) || !self.has_empty_log(id);
+            if !may_vote {
+                learners.insert(id, Learner::Joins { votes });
+            }
+            may_vote
+        });
+        if voters.is_empty() {
+            voters = current.voters.iter().filter(|(id, _)| available.contains(id)).collect();
+        }
         learners.retain(|id, _| voters.iter().all(|(voter, _)| voter != id));
         for (id, learner) in &mut learners {
             if !current.learners.contains_key(id)
