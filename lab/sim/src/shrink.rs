@@ -84,6 +84,7 @@ const SETTINGS: &[(&str, Set)] = &[
     ("tail-ppm", |plan, ppm| plan.cluster.network.tail_ppm = ppm as u32),
     ("relay-ms", |plan, ms| plan.cluster.network.relay_after_us = every(ms)),
     ("in-order", |plan, yes| plan.cluster.network.in_order = yes > 0),
+    ("sync-us", |plan, us| plan.cluster.disks.mean_sync_us = us),
     ("stall-ppm", |plan, ppm| plan.cluster.disks.stall_ppm = ppm as u32),
     ("misread-ppm", |plan, ppm| plan.cluster.disks.misread_ppm = ppm as u32),
     ("batching-us", |plan, us| plan.cluster.max_batching_us = us),
@@ -92,6 +93,8 @@ const SETTINGS: &[(&str, Set)] = &[
     ("spares", |plan, spares| plan.cluster.spares = spares.min(MAX_MACHINES) as usize),
     ("members", |plan, members| plan.cluster.members = members.clamp(1, MAX_MACHINES) as usize),
     ("clients", |plan, clients| plan.clients.count = clients.min(1_000) as usize),
+    ("think-us", |plan, us| plan.clients.think_us = us.max(1)),
+    ("value-bytes", |plan, bytes| plan.clients.value_bytes = bytes.clamp(8, 100_000) as usize),
     ("sessions", |plan, sessions| plan.sessions = sessions.min(1_000) as usize),
     ("watchers", |plan, watchers| plan.watchers = watchers.min(1_000) as usize),
     ("zookeeper-clients", |plan, clients| plan.zookeeper_clients = clients.min(1_000) as usize),
@@ -99,6 +102,9 @@ const SETTINGS: &[(&str, Set)] = &[
     ("users", |plan, users| plan.users = users.min(1_000) as usize),
     ("tenant-admin", |plan, yes| plan.has_tenant_admin = yes > 0),
     ("quota-bytes", |plan, bytes| plan.cluster.replica.quota_bytes = (bytes > 0).then_some(bytes)),
+    ("uncommitted-bytes", |plan, bytes| {
+        plan.cluster.replica.raft.max_uncommitted_bytes = bytes.max(1) as usize;
+    }),
     ("faults-ms", |plan, ms| plan.faults_us = ms * 1_000),
 ];
 const MAX_MACHINES: u64 = 15;

@@ -24,6 +24,9 @@ use fault::Fault;
 use hunt::{Bounds, Outcome, hunt};
 use tree::{Simulator, Source, VARIABLE};
 
+/// The maximum number of seeds in which an assertion may fail before a fault's own rule does.
+const MAX_PREEMPTIONS: u64 = 200;
+
 const USAGE: &str =
     "tests/planted/run [--only NAME…] [--tenth K] [--max-seeds N] [--from N] [--head] \
     [--write] [--list]
@@ -214,22 +217,37 @@ fn hunt_nothing(binary: &Path, &Arguments { simulator, from, .. }: &Arguments) -
     true
 }
 
-/// Checks that a failing seed shows `fault`: the fault's own rule must have failed, and the seed
-/// must pass without the fault. Otherwise the outcome becomes `Broken`.
-fn confirm(
+/// Plays seeds with `fault` until the fault's own rule fails. Assertions cannot be switched off, so
+/// the search goes on after a seed in which one of them fails first.
+fn hunt_by_rule(binary: &Path, fault: &Fault, arguments: &Arguments) -> Outcome {
+    let &Arguments { simulator, from, max_seeds, .. } = arguments;
+    let flags = simulator.arguments_for(fault);
+    let mut played = 0;
+    for _ in 0..MAX_PREEMPTIONS {
+        let bounds = bounds(simulator, from + played, max_seeds - played);
+        let outcome = hunt(binary, Some(&fault.name), &flags, bounds);
+        let Outcome::Caught { checker, cause, seeds } = outcome else { return outcome };
+        played += seeds;
+        if fault.rule.as_ref().is_none_or(|rule| *rule == checker) {
+            return Outcome::Caught { checker, cause, seeds: played };
+        }
+        if played == max_seeds {
+            return Outcome::Passed;
+        }
+    }
+    Outcome::Broken(format!("an assertion fails first in {MAX_PREEMPTIONS} seeds"))
+}
+
+/// Replays a failing seed without the fault. If the seed fails then too, the fault is not the
+/// cause, and the outcome becomes `Broken`.
+fn check_innocence(
     binary: &Path,
     fault: &Fault,
     &Arguments { simulator, from, .. }: &Arguments,
     outcome: Outcome,
 ) -> Outcome {
-    let Outcome::Caught { checker, cause, seeds } = &outcome else { return outcome };
+    let Outcome::Caught { seeds, .. } = &outcome else { return outcome };
     let seed = from + seeds - 1;
-    // Assertions cannot be switched off.
-    if let Some(rule) = fault.rule.as_ref().filter(|&rule| rule != checker) {
-        return Outcome::Broken(format!(
-            "seed {seed} fails before {rule} does: {checker}: {cause}"
-        ));
-    }
     match hunt(binary, None, &simulator.arguments_for(fault), bounds(simulator, seed, 1)) {
         Outcome::Passed => outcome,
         Outcome::Caught { checker, .. } => {
@@ -242,12 +260,10 @@ fn confirm(
 /// Searches for one fault, prints the outcome, and returns whether the fault was found.
 fn hunt_one(binary: &Path, fault: &Fault, arguments: &Arguments) -> bool {
     let began = Instant::now();
-    let &Arguments { simulator, from, .. } = arguments;
-    let flags = simulator.arguments_for(fault);
-    let outcome =
-        hunt(binary, Some(&fault.name), &flags, bounds(simulator, from, arguments.max_seeds));
+    let simulator = arguments.simulator;
+    let outcome = hunt_by_rule(binary, fault, arguments);
     let took = began.elapsed();
-    let outcome = confirm(binary, fault, arguments, outcome);
+    let outcome = check_innocence(binary, fault, arguments, outcome);
     let Fault { name, what, .. } = fault;
     println!("{name:<12} {what}\n{:12} {outcome} ({:.1} s)", "", took.as_secs_f64());
     if let Outcome::Caught { cause, seeds, .. } = &outcome {
@@ -258,7 +274,7 @@ fn hunt_one(binary: &Path, fault: &Fault, arguments: &Arguments) -> bool {
                 Simulator::Core => format!("sim --seed {seed} --short"),
                 Simulator::Servers => format!("--from {seed} --log"),
             };
-            let flags = flags.join(" ");
+            let flags = simulator.arguments_for(fault).join(" ");
             println!("{:12} again: {VARIABLE}={name} {} {replay} {flags}", "", binary.display());
         }
     }
