@@ -67,10 +67,30 @@ impl Random {
         ppm > 0 && self.below(u64::from(CERTAIN_PPM)) < u64::from(ppm)
     }
 
+    /// Returns true with a probability of `chance` percent.
+    #[inline]
+    pub fn percent(&mut self, chance: u64) -> bool {
+        self.below(100) < chance
+    }
+
     /// Returns a random element of a slice, which must not be empty.
     #[inline]
     pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.below(of.len() as u64) as usize]
+    }
+
+    /// Returns the numbers `0..count` in random order.
+    pub fn shuffled(&mut self, count: usize) -> Vec<usize> {
+        let mut numbers: Vec<usize> = (0..count).collect();
+        for last in (1..count).rev() {
+            numbers.swap(last, self.between(0, last as u64) as usize);
+        }
+        numbers
+    }
+
+    /// Returns `count` random bytes.
+    pub fn noise(&mut self, count: usize) -> Vec<u8> {
+        std::iter::repeat_with(|| self.next_u64().to_le_bytes()).flatten().take(count).collect()
     }
 
     /// Returns an exponentially distributed value with the given mean, such as the time until the
@@ -122,12 +142,23 @@ mod tests {
     }
 
     #[test]
+    fn a_shuffle_yields_every_order() {
+        let mut random = Random::new(3);
+        let mut orders: Vec<_> = (0..100).map(|_| random.shuffled(3)).collect();
+        orders.sort();
+        orders.dedup();
+        assert_eq!(orders, [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]);
+    }
+
+    #[test]
     fn random_values_stay_within_bounds() {
         let mut random = Random::new(2);
         let drawn: Vec<u64> = (0..1_000).map(|_| random.between(3, 5)).collect();
         assert!((3..=5).all(|number| drawn.contains(&number)));
         assert!(drawn.iter().all(|number| (3..=5).contains(number)));
         assert!(!random.chance(0) && random.chance(CERTAIN_PPM));
+        assert!(!random.percent(0) && random.percent(100));
         assert_eq!(random.below(0), 0);
+        assert_eq!(random.noise(13).len(), 13);
     }
 }
