@@ -15,11 +15,10 @@ mod client;
 mod finish;
 mod history;
 mod load;
-mod random;
 
 pub use checkers::{Violation, verdict_of};
 pub use client::{Client, Connecting, Members, written_pairs};
 pub use finish::{compare, read_everything};
 pub use history::{Operation, Recorder};
 pub use load::{GENERATION, Intensity, Load, MAX_TIMEOUT, generation_at, groups_of};
-pub use random::Random;
+pub use tenure_random::Random;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_random::Random;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior};
@@ -11,7 +12,6 @@ use tokio::time::{Interval, MissedTickBehavior};
 use crate::checkers::Violation;
 use crate::client::{Client, Failure, Members};
 use crate::history::{ClientResponse, GroupRequest, Guard, KEYS, Origin, Recorder, Scope};
-use crate::random::Random;
 
 /// The request timeouts of the clients. The short timeout leaves more operations with an unknown
 /// outcome. The long one lets a client wait for the server's own response.
