@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_backup::{Activity, Bucket, ContinuousBackup, Encryption, Pending};
-use tenure_workload::Random;
+use tenure_random::Random;
 use tokio::time::{Instant, sleep};
 
 /// The backup encryption key that the simulated operator has saved, and uses for restores.
@@ -60,7 +60,7 @@ struct Stored {
 struct State {
     objects: BTreeMap<String, Stored>,
     health: Health,
-    seed: u64,
+    random: Random,
     /// The time of each server's last upload.
     uploads: BTreeMap<usize, Instant>,
 }
@@ -74,11 +74,11 @@ pub(crate) struct FaultyBucket {
 }
 
 impl FaultyBucket {
-    pub(crate) fn new(seed: u64) -> FaultyBucket {
+    pub(crate) fn new(random: Random) -> FaultyBucket {
         let state = State {
             objects: BTreeMap::new(),
             health: Health::Good,
-            seed,
+            random,
             uploads: BTreeMap::new(),
         };
         FaultyBucket { state: Arc::new(Mutex::new(state)), user: 0 }
@@ -93,9 +93,7 @@ impl FaultyBucket {
     }
 
     fn random(&self) -> Random {
-        let mut state = self.state();
-        state.seed = state.seed.wrapping_add(1);
-        Random::new(state.seed).split()
+        self.state().random.split()
     }
 
     pub(crate) fn archive(&self, keys: &[&str]) -> ContinuousBackup {
@@ -110,7 +108,7 @@ impl FaultyBucket {
 
     /// Returns a fault-free copy of the objects that exist now, for a checker.
     pub(crate) fn frozen(&self) -> FaultyBucket {
-        let copy = FaultyBucket::new(self.random().below(u64::MAX));
+        let copy = FaultyBucket::new(self.random());
         let now = Instant::now();
         let objects = self
             .state()

@@ -11,9 +11,10 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
 use tenure_backup::Timestamp;
 use tenure_net::socket::Socket;
+use tenure_random::Random;
 use tenure_runtime::Host;
 use tenure_runtime::simulation::{Machine, SimulatedWorld};
-use tenure_workload::{Client, Members, Random};
+use tenure_workload::{Client, Members};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -152,8 +153,9 @@ pub(crate) fn list(directory: &str) -> RangeRequest {
 impl Cluster {
     pub(crate) fn new(plan: &Plan, report: Report) -> Cluster {
         let plan = Rc::new(plan.clone());
-        let mut random = Random::new(plan.seed);
-        let simulation = SimulatedWorld::new(random.below(u64::MAX));
+        let stream = |name| Random::stream(plan.seed, name);
+        let simulation = SimulatedWorld::new(stream("machines").next_u64());
+        let mut random = stream("servers");
         let control_plane = Rc::default();
         let mut server =
             |index| Server::new(index, &simulation, &plan, &control_plane, random.split(), &report);
@@ -162,6 +164,8 @@ impl Cluster {
         let neighbour = server(plan.members + 1);
         let client_machine = simulation.machine([10, 0, 1, 1]);
         let dialer = Dialer::new(&client_machine, &plan);
+        let bucket = FaultyBucket::new(stream("bucket"));
+        let random = stream("script");
         Cluster {
             firewall: Firewall::new(&simulation, &servers, &plan),
             plan,
@@ -170,7 +174,7 @@ impl Cluster {
             spare,
             neighbour,
             control_plane,
-            bucket: FaultyBucket::new(random.below(u64::MAX)),
+            bucket,
             bucket_turn: ().into(),
             client_machine,
             dialer,

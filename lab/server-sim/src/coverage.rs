@@ -21,7 +21,33 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    fn is_planned_by(self, plan: &Plan) -> bool {
+    pub(crate) fn all() -> BTreeSet<Event> {
+        let mut all = BTreeSet::from([Event::SingleMember]);
+        all.extend(Bootstrap::ALL.iter().copied().map(Event::Bootstrap));
+        all.extend(Feature::ALL.iter().copied().map(Event::Feature));
+        all.extend(Mistake::ALL.iter().copied().map(Event::Mistake));
+        all.extend(Disaster::ALL.iter().copied().map(Event::Disaster));
+        all.extend(Operation::ALL.iter().copied().map(Event::Declared));
+        all.extend(BadLinks::ALL.iter().copied().map(Event::BadLinks));
+        all.extend(Fault::ALL.iter().copied().map(Event::Fault));
+        all
+    }
+
+    /// Whether a cluster with this number of members can have the event.
+    pub(crate) fn fits(self, members: usize) -> bool {
+        match self {
+            Event::SingleMember => members == 1,
+            Event::Bootstrap(bootstrap) => bootstrap.fits(members),
+            Event::Feature(feature) => feature.fits(members),
+            Event::Mistake(mistake) => mistake.fits(members),
+            Event::Disaster(disaster) => disaster.fits(members),
+            Event::Declared(operation) => operation.fits(members),
+            Event::BadLinks(_) => members > 1,
+            Event::Fault(fault) => fault.fits(members),
+        }
+    }
+
+    pub(crate) fn is_planned_by(self, plan: &Plan) -> bool {
         match self {
             Event::SingleMember => plan.members == 1,
             Event::Bootstrap(bootstrap) => plan.bootstrap == bootstrap,
@@ -68,31 +94,13 @@ impl Coverage {
     /// Returns the pairs of features, faults and other choices that have not occurred together in
     /// any run.
     pub fn missing(&self) -> Vec<MissingPair> {
-        let mut all = BTreeSet::from([Event::SingleMember]);
-        all.extend(Bootstrap::ALL.iter().copied().map(Event::Bootstrap));
-        all.extend(Feature::ALL.iter().copied().map(Event::Feature));
-        all.extend(Mistake::ALL.iter().copied().map(Event::Mistake));
-        all.extend(Disaster::ALL.iter().copied().map(Event::Disaster));
-        all.extend(Operation::ALL.iter().copied().map(Event::Declared));
-        all.extend(BadLinks::ALL.iter().copied().map(Event::BadLinks));
-        all.extend(Fault::ALL.iter().copied().map(Event::Fault));
-        let Coverage(all) = Coverage::from_run(&all);
+        let Coverage(all) = Coverage::from_run(&Event::all());
         all.difference(&self.0).map(|&pair| MissingPair { pair, reason: reason(pair) }).collect()
     }
 }
 
 fn reason(pair: (Event, Event)) -> Option<&'static str> {
-    let fits_single_member = match pair.1 {
-        Event::SingleMember => true,
-        Event::Bootstrap(bootstrap) => bootstrap.fits(1),
-        Event::Feature(feature) => feature.fits(1),
-        Event::Mistake(mistake) => mistake.fits(1),
-        Event::Disaster(disaster) => disaster.fits(1),
-        Event::Declared(operation) => operation.fits(1),
-        Event::BadLinks(_) => false,
-        Event::Fault(fault) => fault.fits(1),
-    };
-    if pair.0 == Event::SingleMember && !fits_single_member {
+    if pair.0 == Event::SingleMember && !pair.1.fits(1) {
         return Some("it needs several members");
     }
     matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_)))
@@ -112,3 +120,6 @@ impl fmt::Display for MissingPair {
         write!(f, "{first:?} with {second:?}: {}", self.reason.unwrap_or("NO REASON"))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,8 +7,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use tenure_random::Random;
 use tenure_runtime::simulation::{Filter, Machine, SimulatedWorld};
-use tenure_workload::Random;
 
 use crate::plan::{Feature, Plan};
 use crate::server::Server;
@@ -35,7 +35,7 @@ impl Firewall {
             rules: RefCell::default(),
             is_suspended: false.into(),
         };
-        let mut random = Random::new(!plan.seed);
+        let mut random = Random::stream(plan.seed, "firewall");
         let percent = if plan.has(Feature::OneWayLinks) { random.pick(&[60, 100]) } else { 0 };
         for first in 0..servers.len() {
             for second in 0..first {

@@ -3,10 +3,17 @@
 //! Every seed draws its own subset of all features, faults, mistakes and disasters, each
 //! independently of the others (Groce et al., "Swarm Testing", ISSTA 2012). A new kind only has to
 //! be added to one of the lists here, and is then tested in combination with all other kinds.
+//!
+//! Each choice has a random stream of its own, so a new choice leaves the others as they were.
 
 use std::time::Duration;
 
-use tenure_workload::{Intensity, Random};
+use tenure_random::Random;
+use tenure_workload::Intensity;
+
+/// The share of the plans, in percent, that draw no [mode](Feature::is_mode), so that their servers
+/// work as those of an operator who sets no such flag.
+const DEFAULT_MODES_PERCENT: u64 = 55;
 
 /// Declares an enum together with a constant `ALL` that lists its variants, so that the random
 /// choice of a plan cannot miss a variant.
@@ -101,6 +108,9 @@ kinds! {
         EarlyCommit,
         /// Members without a leader keep their clients, as with `--drain-without-leader=false`.
         NoDraining,
+        /// The members check their memory and files for corruption, as with `--corrupt-check-time`.
+        /// Otherwise they notice a damaged value only when they read it.
+        CorruptCheck,
         /// Between some members, only one of the two can open connections.
         OneWayLinks,
         /// During and after the other faults, some members reach each other only through a third.
@@ -280,10 +290,25 @@ kinds! {
 }
 
 impl Feature {
+    /// Whether the feature makes the servers work differently than by default. Features that only
+    /// add a service, such as a backup or ZooKeeper's port, are no modes.
+    pub(crate) fn is_mode(self) -> bool {
+        matches!(
+            self,
+            Self::EarlyCommit
+                | Self::NoDraining
+                | Self::CorruptCheck
+                | Self::LinearizableZnodeReads
+                | Self::RootPassword
+                | Self::Upgrade
+        )
+    }
+
     /// The probability, in percent, that a plan has this feature. A feature that depends on another
-    /// is only drawn if the plan has that other one.
+    /// is only drawn if the plan has that other one, and a mode only if the plan may have modes.
     fn percent(self) -> u64 {
         match self {
+            Self::EarlyCommit | Self::CorruptCheck | Self::LinearizableZnodeReads => 70,
             Self::Backup => 60,
             Self::Watches
             | Self::PatientClients
@@ -291,11 +316,13 @@ impl Feature {
             | Self::BucketDown
             | Self::Cache
             | Self::AuditLog
-            | Self::EarlyCommit
+            | Self::NoDraining
+            | Self::RootPassword
+            | Self::Upgrade
             | Self::LateDeclarations
             | Self::BusyDisasters
             | Self::FaultyRecoveries => 50,
-            Self::Auth | Self::Leases | Self::ZooKeeper | Self::LinearizableZnodeReads => 35,
+            Self::Auth | Self::Leases | Self::ZooKeeper => 35,
             Self::WrongClocks
             | Self::OneWayLinks
             | Self::PartialPartitions
@@ -303,22 +330,16 @@ impl Feature {
             | Self::BucketDenying
             | Self::BucketSlow
             | Self::DifferingSnapshots => 30,
-            Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => {
-                20
+            Self::Learner | Self::Resizes | Self::Tenants | Self::Placement | Self::ReadReplica => {
+                25
             }
-            Self::Learner
-            | Self::NoDraining
-            | Self::RootPassword
-            | Self::Resizes
-            | Self::Tenants
-            | Self::Placement
-            | Self::ReadReplica => 25,
+            Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => 20,
             Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
             Self::DeletedObjects | Self::DifferingKey | Self::DifferingBucket => 12,
         }
     }
 
-    fn prerequisite(self) -> Option<Feature> {
+    pub(crate) fn prerequisite(self) -> Option<Feature> {
         if self == Self::LinearizableZnodeReads {
             return Some(Self::ZooKeeper);
         }
@@ -405,19 +426,12 @@ impl Fault {
 impl Plan {
     /// Draws the plan for a seed.
     pub fn from_seed(seed: u64) -> Plan {
-        let mut random = Random::new(seed).split();
-        let members = random.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
-        let is_declared = random.percent(35);
-        let features = draw_features(seed, members, &mut random);
-        let mut steps = draw_steps(members, is_declared, &features, &mut random);
-        let mut bootstrap = random.pick(Bootstrap::ALL);
-        if !bootstrap.fits(members) || random.percent(70) {
-            bootstrap = Bootstrap::Together;
-        }
-        let mut faults = Fault::ALL.to_vec();
-        faults.retain(|fault| fault.fits(members) && random.percent(45));
-        let certain = random.pick(&[Fault::Crash, Fault::Isolate, Fault::Delay]);
-        faults.push(if certain.fits(members) { certain } else { Fault::Crash });
+        let stream = |name| Random::stream(seed, name);
+        let members = stream("members").pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
+        let is_declared = stream("declared").percent(35);
+        let features = draw_features(seed, members);
+        let mut steps = draw_steps(members, is_declared, &features, &mut stream("steps"));
+        let mut random = stream("bad links");
         while members > 1 && random.percent(15) {
             let position = random.between(0, steps.len() as u64) as usize;
             steps.insert(position, Step::BadLinks(random.pick(BadLinks::ALL)));
@@ -433,18 +447,18 @@ impl Plan {
             seed,
             members,
             is_declared,
-            bootstrap,
+            bootstrap: draw_bootstrap(members, &mut stream("bootstrap")),
             steps,
             features,
-            faults,
+            faults: draw_faults(members, &mut stream("faults")),
             intensity: Intensity {
-                clients: random.between(3, 6),
-                pace: Duration::from_millis(random.pick(&paces_ms)),
-                kept_revisions: random.pick(&[0, 20, 200]),
+                clients: stream("clients").between(3, 6),
+                pace: Duration::from_millis(stream("pace").pick(&paces_ms)),
+                kept_revisions: stream("kept revisions").pick(&[0, 20, 200]),
             },
-            heal_percent: random.pick(&[8, 30, 30]),
-            snapshot_count: random.pick(&[30, 150, max_snapshot_count]),
-            catch_up_entries: random.pick(&[5, 100]),
+            heal_percent: stream("healing").pick(&[8, 30, 30]),
+            snapshot_count: stream("snapshot count").pick(&[30, 150, max_snapshot_count]),
+            catch_up_entries: stream("catch-up entries").pick(&[5, 100]),
         }
     }
 
@@ -459,19 +473,31 @@ impl Plan {
     }
 }
 
-fn draw_features(seed: u64, members: usize, random: &mut Random) -> Vec<Feature> {
+fn draw_features(seed: u64, members: usize) -> Vec<Feature> {
+    let may_have_modes = !Random::stream(seed, "default modes").percent(DEFAULT_MODES_PERCENT);
     let mut features = Vec::new();
-    // Features that are drawn from this stream do not change the rest of a seed's plan.
-    let mut apart = Random::new(!seed).split();
     for &feature in Feature::ALL {
-        let is_apart = matches!(feature, Feature::AuditLog | Feature::Tenants);
-        let random = if is_apart { &mut apart } else { &mut *random };
-        let is_possible = feature.prerequisite().is_none_or(|needed| features.contains(&needed));
-        if is_possible && feature.fits(members) && random.percent(feature.percent()) {
+        let is_possible = feature.fits(members)
+            && (may_have_modes || !feature.is_mode())
+            && feature.prerequisite().is_none_or(|needed| features.contains(&needed));
+        if is_possible && Random::stream(seed, &format!("{feature:?}")).percent(feature.percent()) {
             features.push(feature);
         }
     }
     features
+}
+
+fn draw_bootstrap(members: usize, random: &mut Random) -> Bootstrap {
+    let bootstrap = random.pick(Bootstrap::ALL);
+    if bootstrap.fits(members) && random.percent(30) { bootstrap } else { Bootstrap::Together }
+}
+
+fn draw_faults(members: usize, random: &mut Random) -> Vec<Fault> {
+    let mut faults = Fault::ALL.to_vec();
+    faults.retain(|fault| fault.fits(members) && random.percent(45));
+    let certain = random.pick(&[Fault::Crash, Fault::Isolate, Fault::Delay]);
+    faults.push(if certain.fits(members) { certain } else { Fault::Crash });
+    faults
 }
 
 fn draw_steps(

@@ -5,6 +5,8 @@ use std::rc::Rc;
 use std::sync::Once;
 use std::time::Duration;
 
+#[cfg(tokio_unstable)]
+use tenure_random::Random;
 use tenure_workload::Violation;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc;
@@ -68,7 +70,7 @@ pub fn play(plan: &Plan) -> Outcome {
     // does not reproduce it.
     #[cfg(tokio_unstable)]
     builder
-        .rng_seed(tokio::runtime::RngSeed::from_bytes(&plan.seed.to_le_bytes()))
+        .rng_seed(tokio::runtime::RngSeed::from_bytes(&Random::stream(plan.seed, "tokio").noise(8)))
         .on_before_task_poll(|_| count_poll());
     let runtime = builder.build().expect("a runtime without I/O");
     let (sender, mut violations) = mpsc::unbounded_channel();

@@ -134,6 +134,7 @@ async fn bootstrap(
         Feature::OneWayLinks,
         Feature::EarlyCommit,
         Feature::NoDraining,
+        Feature::CorruptCheck,
     ] {
         cluster.uses(feature);
     }

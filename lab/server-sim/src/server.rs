@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_net::Url;
+use tenure_random::Random;
 use tenure_replica::MemberRecord;
 use tenure_runtime::NodeId;
 use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, SimulatedWorld};
@@ -19,7 +20,6 @@ use tenure_server::{
     StopError, TlsProtocol, TlsSettings, serve,
 };
 use tenure_supervisor::{LocalFuture, SupervisorError, supervise};
-use tenure_workload::Random;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
@@ -425,8 +425,12 @@ impl Server {
             keep_leases: self.keep_leases.get(),
             backup: self.backup.borrow().clone(),
             memory_budget_bytes: probe(),
-            memory_probe: self.plan.has(Feature::Resizes).then(|| MemoryProbe(Arc::new(probe))),
-            corrupt_check_time: Duration::from_secs(7),
+            memory_probe: Some(MemoryProbe(Arc::new(probe))),
+            corrupt_check_time: if self.plan.has(Feature::CorruptCheck) {
+                Duration::from_secs(7)
+            } else {
+                Duration::ZERO
+            },
             auth_token_ttl: TOKEN_TTL,
             root_password: (self.plan.has(Feature::RootPassword) && !is_neighbour)
                 .then(|| ROOT.parse().expect("a password")),
@@ -459,7 +463,8 @@ impl Server {
     }
 }
 
-/// Returns a server configuration for a simulated machine, without any URLs.
+/// Returns a server configuration for a simulated machine, without any URLs. Its modes are the
+/// defaults of `tenure serve`, and only some sizes and times differ.
 pub fn base_config(machine: &Machine, name: String) -> Config {
     Config {
         host: Host::simulated(machine),
@@ -490,11 +495,11 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         initial_election_tick_advance: true,
         max_request_bytes: 3 << 19,
         max_txn_ops: 128,
-        quota_backend_bytes: None,
+        quota_backend_bytes: Some(2 << 30),
         memory_budget_bytes: Some(MEMORY_BYTES),
         memory_probe: None,
         auto_compaction: AutoCompaction::Off,
-        corrupt_check_time: Duration::from_mins(10),
+        corrupt_check_time: Duration::ZERO,
         bcrypt_cost: 4,
         auth_token_ttl: Duration::from_mins(5),
         accept_tokens: true,
@@ -506,10 +511,10 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         client_cert_auth: false,
         cors: Vec::new(),
         host_whitelist: Vec::new(),
-        enable_grpc_gateway: false,
+        enable_grpc_gateway: true,
         max_concurrent_streams: u32::MAX,
-        grpc_keepalive_interval: Duration::ZERO,
-        grpc_keepalive_timeout: Duration::ZERO,
+        grpc_keepalive_interval: Duration::from_hours(2),
+        grpc_keepalive_timeout: Duration::from_secs(20),
         watch_progress_notify_interval: Duration::from_mins(10),
         extensive_metrics: false,
         records: RecordOptions::default(),

@@ -64,7 +64,7 @@ impl Backup {
                 keys.truncate(random.pick(&[1, 2]));
             }
             let bucket = if differs(Feature::DifferingBucket) {
-                FaultyBucket::new(0)
+                FaultyBucket::new(random.split())
             } else {
                 cluster.bucket.clone()
             };

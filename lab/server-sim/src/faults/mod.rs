@@ -9,9 +9,9 @@ use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
 
+use tenure_random::Random;
 use tenure_runtime::simulation::{Crash, LinkLimits};
 use tenure_workload::Client;
-use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
 use self::partial::{PartialPartition, await_service};
