@@ -9,6 +9,7 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::report::Report;
+use crate::rules::Rule;
 use crate::server::Server;
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,10 +32,10 @@ pub(crate) async fn check(server: Rc<Server>, report: Report) {
         for text in log.take(Duration::ZERO).lines.lines() {
             let line: Value = serde_json::from_str(text).unwrap_or_default();
             let is_complete = ["time", "member", "call", "result"].map(|it| line[it].is_string());
-            report.require(is_complete == [true; 4], "audit-line-is-json", || text.to_owned());
+            report.require(is_complete == [true; 4], Rule::AuditLineIsJson, || text.to_owned());
             if !is_replaced && ENDINGS.iter().any(|&call| line["call"] == call) {
                 let id = ["lease", "session", "revision", "writes"].map(|it| line[it].to_string());
-                report.require(endings.insert(id), "ending-logged-once", || text.to_owned());
+                report.require(endings.insert(id), Rule::EndingLoggedOnce, || text.to_owned());
             }
         }
     }

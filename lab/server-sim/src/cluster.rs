@@ -24,6 +24,7 @@ use crate::firewall::Firewall;
 use crate::plan::{Feature, Plan};
 use crate::platform::ControlPlane;
 use crate::report::Report;
+use crate::rules::Rule;
 use crate::server::{CLIENT_PORT, ROOT, Server, url};
 
 /// The usual timeout of a client's request.
@@ -312,7 +313,7 @@ impl Cluster {
                 self.report
                     .within(
                         LIVENESS_BOUND,
-                        "service-resumes",
+                        Rule::ServiceResumes,
                         &format!("{} serves", server.name()),
                         serves,
                     )

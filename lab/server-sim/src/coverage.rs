@@ -1,10 +1,13 @@
 //! Pairwise coverage: records which features, faults, mistakes and disasters have occurred in the
-//! same run.
+//! same run, and were judged in it.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
+use tenure_verdicts::{Verdict, Verdicts};
+
 use crate::plan::{BadLinks, Bootstrap, Disaster, Fault, Feature, Mistake, Operation, Plan, Step};
+use crate::rules::Rule;
 
 /// A feature, fault or other choice that a seed can draw. A run records the event when it takes
 /// effect, not when it is planned.
@@ -59,6 +62,56 @@ impl Event {
             Event::Fault(fault) => plan.faults.contains(&fault),
         }
     }
+
+    /// The rules that judge the event. A run that has not judged all of them has not tested it.
+    fn rules(self) -> &'static [Rule] {
+        use Rule::{HistoryKept, Linearizability, OneCluster};
+        match self {
+            Event::SingleMember | Event::Bootstrap(_) | Event::Fault(_) => &[Linearizability],
+            Event::Feature(feature) => rules_of(feature),
+            Event::Mistake(Mistake::Replace) => &[Linearizability, Rule::AdviceWorks],
+            Event::Mistake(Mistake::CopyToSpare) => &[Linearizability, Rule::HealthyMemberRuns],
+            Event::Mistake(_) => &[Linearizability, Rule::UnfitMemberStops],
+            Event::Disaster(Disaster::MajorityWiped) => &[HistoryKept, Rule::UnfitMemberStops],
+            Event::Disaster(Disaster::AllForced) => &[HistoryKept, OneCluster],
+            Event::Disaster(Disaster::AllRolledBack) => &[HistoryKept],
+            Event::Disaster(Disaster::Split | Disaster::MajorityRolledBack) => {
+                &[OneCluster, Rule::ReadMatchesLeader]
+            }
+            Event::Disaster(_) => &[HistoryKept, Rule::NumbersNeverRepeat],
+            Event::Declared(Operation::UpdateWhileDegraded) => &[Rule::QuorumKept],
+            Event::Declared(Operation::StaleMembers | Operation::StaleRecovery) => {
+                &[Rule::DeclarationNeedsQuorum]
+            }
+            Event::Declared(_) => &[Rule::DeclarationHolds, Rule::MemberKept],
+            Event::BadLinks(_) => &[Rule::NoWorseThanPlainRaft, Rule::RenewedLeaseLives],
+        }
+    }
+}
+
+fn rules_of(feature: Feature) -> &'static [Rule] {
+    match feature {
+        Feature::Auth | Feature::RootPassword => &[Rule::Permissions],
+        Feature::Watches => &[Rule::WatchOrdered, Rule::WatchReliable],
+        Feature::Leases => &[Rule::LeaseNotEarly, Rule::LockExclusive, Rule::ExecutedAtMostOnce],
+        Feature::ZooKeeper => &[Rule::SessionOrder, Rule::ZxidNeverFalls, Rule::SessionNotEarly],
+        Feature::LinearizableZnodeReads => &[Rule::SyncSeesAll],
+        Feature::GreedyClients => &[Rule::Budgets, Rule::LargeResponses],
+        Feature::PatientClients => &[Rule::ReadSeesWrites],
+        Feature::LockHolders => &[Rule::OneHolderAfterRecovery],
+        Feature::Cache => &[Rule::CacheEqualsState],
+        Feature::BusyDisasters => &[Rule::ValidResponses],
+        Feature::ReadReplica => &[Rule::ReadReplica],
+        Feature::Resizes => &[Rule::Budgets],
+        Feature::Placement => &Rule::PLACEMENT,
+        Feature::PartialPartitions => &[Rule::AnyPathServes],
+        Feature::LateDeclarations => &[Rule::DeclarationHolds],
+        Feature::AuditLog => &[Rule::AuditLineIsJson],
+        Feature::Tenants => &[Rule::PrefixUsage, Rule::HolderIsFound],
+        Feature::DifferingRetention => &[Rule::PointIsStable],
+        _ if feature.concerns_backup() => &[Rule::RestorableOrAlert, Rule::RestoreEqualsHistory],
+        _ => &[Rule::Linearizability],
+    }
 }
 
 /// The pairs of events, such as features and faults, that have occurred together in at least one
@@ -71,12 +124,22 @@ pub struct Coverage(BTreeSet<(Event, Event)>);
 #[derive(Debug)]
 pub struct MissingPair {
     pair: (Event, Event),
-    /// The reason why the two features or faults cannot occur in the same run, if there is one.
+    /// The reason why the two features or faults cannot be judged in the same run, if there is
+    /// one.
     pub reason: Option<&'static str>,
 }
 
 impl Coverage {
-    pub(crate) fn from_run(events: &BTreeSet<Event>) -> Coverage {
+    /// Returns the pairs of those `events` of a run whose rules have passed or failed in it.
+    pub(crate) fn from_run(events: &BTreeSet<Event>, verdicts: &Verdicts) -> Coverage {
+        let is_judged = |rule: &Rule| {
+            matches!(verdicts.get(rule.name()), Some(Verdict::Passed | Verdict::Failed))
+        };
+        let judged = events.iter().filter(|event| event.rules().iter().all(is_judged));
+        Coverage::pairs_of(&judged.copied().collect())
+    }
+
+    fn pairs_of(events: &BTreeSet<Event>) -> Coverage {
         let pairs_from = |&first| events.range(first..).skip(1).map(move |&second| (first, second));
         Coverage(events.iter().flat_map(pairs_from).collect())
     }
@@ -94,7 +157,7 @@ impl Coverage {
     /// Returns the pairs of features, faults and other choices that have not occurred together in
     /// any run.
     pub fn missing(&self) -> Vec<MissingPair> {
-        let Coverage(all) = Coverage::from_run(&Event::all());
+        let Coverage(all) = Coverage::pairs_of(&Event::all());
         all.difference(&self.0).map(|&pair| MissingPair { pair, reason: reason(pair) }).collect()
     }
 }
@@ -102,6 +165,16 @@ impl Coverage {
 fn reason(pair: (Event, Event)) -> Option<&'static str> {
     if pair.0 == Event::SingleMember && !pair.1.fits(1) {
         return Some("it needs several members");
+    }
+    let is_placement_hidden = |(first, second)| {
+        first == Event::Feature(Feature::Placement)
+            && match second {
+                Event::Feature(feature) => feature.hides_placement(),
+                event => event == Event::Disaster(Disaster::RestoredFromBucket),
+            }
+    };
+    if is_placement_hidden(pair) || is_placement_hidden((pair.1, pair.0)) {
+        return Some("the rules of leader placement skip runs with a backup or damaged values");
     }
     matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_)))
         .then_some("a cluster begins only once")

@@ -5,9 +5,9 @@
 //! which embedders can use too. The clients speak gRPC and ZooKeeper's protocol, and each client
 //! checks the responses that it gets. See docs/internals/server-simulation.md.
 //!
-//! The modules, from the bottom up, are `plan` (the choices of a seed), `server` (a supervised
-//! process), `cluster`, `faults`, `clients`, `backup`, `bad_links`, `operator`, and `script` (the
-//! sequence of a run).
+//! The modules, from the bottom up, are `plan` (the choices of a seed), `rules`, `report` (their
+//! verdicts), `server` (a supervised process), `cluster`, `faults`, `clients`, `backup`,
+//! `bad_links`, `operator`, and `script` (the sequence of a run).
 #![forbid(unsafe_code)]
 #![expect(
     clippy::same_functions_in_if_condition,
@@ -28,11 +28,13 @@ mod operator;
 mod plan;
 mod platform;
 mod report;
+mod rules;
 mod run;
 mod script;
 mod server;
 
 pub use coverage::{Coverage, MissingPair};
 pub use plan::Plan;
+pub use rules::Rule;
 pub use run::{Outcome, elapsed, play};
 pub use server::base_config;

@@ -8,14 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use clap::Parser;
-use tenure_server_sim::{Coverage, Outcome, Plan, elapsed, play};
+use tenure_server_sim::{Coverage, Outcome, Plan, Rule, elapsed, play};
+use tenure_verdicts::Table;
 use tracing_subscriber::fmt::format::Writer;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs complete servers and their clients under faults, from seeds. Exits with 1 if a seed fails,
-/// or none is played.
+/// if none is played, or if a rule skips more than a fifth of the runs that contain its subject.
 #[derive(Parser)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Arguments {
@@ -28,14 +29,20 @@ struct Arguments {
     /// Skip the seeds whose plan, as --log prints it, lacks this text; can be repeated
     #[arg(long)]
     having: Vec<String>,
+    /// Ignore the violations of all other rules
+    #[arg(long, value_name = "NAME", value_parser = parse_rule, conflicts_with = "pairs")]
+    only_rule: Option<Rule>,
+    /// Print the names of the rules, and exit
+    #[arg(long)]
+    rules: bool,
     /// Go on after a seed has failed
     #[arg(long)]
     keep_going: bool,
     /// Play each seed twice, and fail if the two runs differ
     #[arg(long)]
     twice: bool,
-    /// Also play later seeds with the pairs of features and faults that have not occurred together;
-    /// fail if a pair remains without a reason
+    /// Also play later seeds with the pairs of features and faults that have not been judged
+    /// together; fail if a pair remains without a reason
     #[arg(long)]
     pairs: bool,
     /// Print the plan, and the log of the servers, the faults and the operator
@@ -46,8 +53,18 @@ struct Arguments {
     jobs: Option<usize>,
 }
 
+fn parse_rule(name: &str) -> Result<Rule, &'static str> {
+    Rule::from_name(name).ok_or("there is no such rule; see --rules")
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if arguments.rules {
+        for rule in Rule::ALL {
+            println!("{}{}", rule.name(), if rule.is_exempt() { " exempt" } else { "" });
+        }
+        return ExitCode::SUCCESS;
+    }
     if arguments.log {
         let timer: fn(&mut Writer<'_>) -> std::fmt::Result =
             |out| write!(out, "{:8.3}", elapsed().as_secs_f64());
@@ -61,6 +78,7 @@ fn main() -> ExitCode {
     let failed = AtomicU64::new(0);
     let simulated_ms = AtomicU64::new(0);
     let coverage = Mutex::new(Coverage::default());
+    let table = Mutex::new(empty_table(arguments.only_rule));
     let work = || {
         while arguments.keep_going || failed.load(Relaxed) == 0 {
             let number = taken.fetch_add(1, Relaxed);
@@ -73,6 +91,7 @@ fn main() -> ExitCode {
             }
             let (outcome, has_passed) = check(&plan, &arguments);
             coverage.lock().expect("no thread panics").merge(&outcome.coverage);
+            table.lock().expect("no thread panics").add(&outcome.verdicts);
             played.fetch_add(1, Relaxed);
             failed.fetch_add(u64::from(!has_passed), Relaxed);
             simulated_ms.fetch_add(outcome.duration.as_millis() as u64, Relaxed);
@@ -81,6 +100,12 @@ fn main() -> ExitCode {
     std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
     let played = played.into_inner();
     let failed = failed.into_inner();
+    let table = table.into_inner().expect("no thread panics");
+    println!("{table}");
+    let blind = table.blind();
+    for rule in &blind {
+        println!("{rule}");
+    }
     println!(
         "{} of {played} seeds pass: {} s simulated in {:.1} s",
         played - failed,
@@ -89,7 +114,15 @@ fn main() -> ExitCode {
     );
     let coverage = coverage.into_inner().expect("no thread panics");
     let is_covered = !arguments.pairs || cover_pairs(coverage, &arguments);
-    if failed == 0 && played > 0 && is_covered { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let has_passed = failed == 0 && played > 0 && blind.is_empty() && is_covered;
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Returns a table with a row for each rule that is on.
+fn empty_table(only_rule: Option<Rule>) -> Table {
+    let rules = Rule::ALL.iter().filter(|&&rule| only_rule.is_none_or(|only| only == rule));
+    let exempt = rules.clone().filter(|rule| rule.is_exempt()).map(|rule| rule.name());
+    Table::new(rules.map(|rule| rule.name()), &Vec::from_iter(exempt))
 }
 
 /// Plays the next seeds whose plans have a pair that `coverage` lacks, and prints the pairs that
@@ -123,10 +156,10 @@ fn cover_pairs(mut coverage: Coverage, arguments: &Arguments) -> bool {
 /// passed.
 fn check(plan: &Plan, arguments: &Arguments) -> (Outcome, bool) {
     tracing::info!("{plan:?}");
-    let outcome = play(plan);
+    let outcome = play(plan, arguments.only_rule);
     let failure = match &outcome.violation {
         Some(violation) => Some(format!("{}: {}", violation.checker, violation.what)),
-        None if arguments.twice && play(plan) != outcome => {
+        None if arguments.twice && play(plan, arguments.only_rule) != outcome => {
             Some("determinism: a second run differs".to_owned())
         }
         None => None,

@@ -346,8 +346,17 @@ impl Feature {
         if self == Self::RootPassword {
             return Some(Self::Auth);
         }
-        // The variants after `Backup` all concern the backup.
-        (self > Self::Backup).then_some(Self::Backup)
+        (self != Self::Backup && self.concerns_backup()).then_some(Self::Backup)
+    }
+
+    /// Whether the feature is the backup, or one of its variations, which follow it in the list.
+    pub(crate) fn concerns_backup(self) -> bool {
+        self >= Self::Backup
+    }
+
+    /// Whether the feature moves leadership too, so that leader placement cannot be judged.
+    pub(crate) fn hides_placement(self) -> bool {
+        self == Self::DamagedValues || self.concerns_backup()
     }
 
     pub(crate) fn fits(self, members: usize) -> bool {

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 #[cfg(tokio_unstable)]
 use tenure_random::Random;
+use tenure_verdicts::Verdicts;
 use tenure_workload::Violation;
 use tokio::runtime::Builder;
-use tokio::sync::mpsc;
+
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
@@ -17,6 +18,7 @@ use crate::cluster::Cluster;
 use crate::coverage::Coverage;
 use crate::plan::Plan;
 use crate::report::Report;
+use crate::rules::Rule;
 use crate::script;
 
 thread_local! {
@@ -39,7 +41,7 @@ fn count_poll() {
     if polls == MAX_POLLS
         && let Some(report) = REPORT.with_borrow(Clone::clone)
     {
-        report.fail("no-busy-loop", format!("tasks have run {MAX_POLLS} times without waiting"));
+        report.abort(Rule::NoBusyLoop, format!("tasks have run {MAX_POLLS} times without waiting"));
     }
 }
 
@@ -48,11 +50,13 @@ fn count_poll() {
 pub struct Outcome {
     /// The first violation, or `None` if the run passed.
     pub violation: Option<Violation>,
+    /// The verdicts of the rules whose subjects occurred in the run.
+    pub verdicts: Verdicts,
     /// The duration of the run, in simulated time.
     pub duration: Duration,
     /// A hash of all network packets of the run.
     pub trace_hash: u64,
-    /// The pairs of features and faults that occurred in the run.
+    /// The pairs of features and faults that occurred in the run, and whose rules were judged.
     pub coverage: Coverage,
 }
 
@@ -61,8 +65,9 @@ pub fn elapsed() -> Duration {
     STARTED.get().map_or(Duration::ZERO, |started| started.elapsed())
 }
 
-/// Runs a plan on the calling thread, and returns its outcome.
-pub fn play(plan: &Plan) -> Outcome {
+/// Runs a plan on the calling thread, and returns its outcome. With `only_rule`, the violations of
+/// all other rules are ignored.
+pub fn play(plan: &Plan, only_rule: Option<Rule>) -> Outcome {
     report_panics();
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);
@@ -73,24 +78,32 @@ pub fn play(plan: &Plan) -> Outcome {
         .rng_seed(tokio::runtime::RngSeed::from_bytes(&Random::stream(plan.seed, "tokio").noise(8)))
         .on_before_task_poll(|_| count_poll());
     let runtime = builder.build().expect("a runtime without I/O");
-    let (sender, mut violations) = mpsc::unbounded_channel();
-    REPORT.set(Some(Report(sender.clone())));
+    let report = Report::new(only_rule);
+    REPORT.set(Some(report.clone()));
     let outcome = runtime.block_on(async {
         STARTED.set(Some(Instant::now()));
-        let cluster = Rc::new(Cluster::new(plan, Report(sender)));
+        let cluster = Rc::new(Cluster::new(plan, report.clone()));
         let tasks = LocalSet::new();
         let mut scenario = tasks.spawn_local(script::run(cluster.clone()));
         let end = async {
             tokio::select! {
                 biased;
-                violation = violations.recv() => violation,
-                _ = &mut scenario => violations.try_recv().ok(),
+                () = report.ended() => {}
+                _ = &mut scenario => {}
             }
         };
-        let violation = tasks.run_until(end).await;
-        let coverage = Coverage::from_run(&cluster.events.borrow());
+        tasks.run_until(end).await;
+        report.pass(Rule::Assertion);
+        if cfg!(tokio_unstable) {
+            report.pass(Rule::NoBusyLoop);
+        } else {
+            report.skip(Rule::NoBusyLoop, "the build lacks --cfg tokio_unstable");
+        }
+        let verdicts = report.verdicts();
+        let coverage = Coverage::from_run(&cluster.events.borrow(), &verdicts);
         Outcome {
-            violation,
+            violation: report.violation(),
+            verdicts,
             coverage,
             duration: cluster.simulation.elapsed(),
             trace_hash: cluster.simulation.trace_hash(),
@@ -109,7 +122,7 @@ fn report_panics() {
     INSTALL.call_once(|| {
         let others = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| match REPORT.with_borrow(Clone::clone) {
-            Some(report) => report.fail("assertion", panic.to_string().replace('\n', " ")),
+            Some(report) => report.abort(Rule::Assertion, panic.to_string().replace('\n', " ")),
             None => others(panic),
         }));
     });

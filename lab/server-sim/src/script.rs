@@ -9,7 +9,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use tenure_api::pb::etcdserverpb::DeleteRangeRequest;
-use tenure_workload::{Client, Load, Recorder, compare, read_everything, verdict_of};
+use tenure_workload::{
+    Client, HISTORY_CHECKERS, Load, Operation, Recorder, compare, read_everything,
+};
+use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_local};
 
 use crate::audit;
@@ -21,6 +24,7 @@ use crate::coverage::Event;
 use crate::faults::{self, lasting};
 use crate::operator::{self, DeclaredOperator, RecoveryOperator};
 use crate::plan::{Bootstrap, Feature, Step};
+use crate::rules::Rule;
 
 pub(crate) async fn run(cluster: Rc<Cluster>) {
     let plan = &cluster.plan;
@@ -76,13 +80,14 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     cluster.is_over.set(true);
     for task in tasks {
         // A panic was reported where it happened.
-        let _ = cluster.report.within(LIVENESS_BOUND, "waiting-ends", "a client ends", task).await;
+        let _ =
+            cluster.report.within(LIVENESS_BOUND, Rule::WaitingEnds, "a client ends", task).await;
     }
     if let Some(backup) = backup {
         Box::pin(backup.finish()).await;
     }
     clients::check_released(&cluster).await;
-    cluster.report.verdict(compare(&cluster.members()).await);
+    cluster.report.verdict(Rule::MembersConverge, compare(&cluster.members()).await);
 }
 
 fn start_lasting_tasks(cluster: &Rc<Cluster>, backup: Option<&Rc<Backup>>) -> Vec<JoinHandle<()>> {
@@ -157,32 +162,35 @@ async fn bootstrap(
 /// workload runs meanwhile. Writes may be lost, so each response is validated, but linearizability
 /// is not checked.
 async fn during_disaster(cluster: &Cluster, disaster: impl Future<Output = ()>) {
-    let load = cluster
-        .uses(Feature::BusyDisasters)
-        .then(|| start_load(cluster, &Arc::new(Recorder::start())));
+    let recorder = Arc::new(Recorder::start());
+    let load = cluster.uses(Feature::BusyDisasters).then(|| start_load(cluster, &recorder));
     Box::pin(disaster).await;
     if let Some(load) = load {
-        finish_load(cluster, load).await;
+        finish_load(cluster, load, &recorder).await;
     }
 }
 
 fn start_load(cluster: &Cluster, recorder: &Arc<Recorder>) -> Load {
+    let (sender, mut violations) = mpsc::unbounded_channel();
+    let report = cluster.report.clone();
+    spawn_local(async move {
+        while let Some(violation) = violations.recv().await {
+            report.verdict(Rule::ValidResponses, Err(violation));
+        }
+    });
     let mut random = cluster.split_random();
-    Load::start(
-        recorder,
-        &cluster.members(),
-        cluster.plan.intensity,
-        &mut random,
-        &cluster.report.0,
-    )
+    Load::start(recorder, &cluster.members(), cluster.plan.intensity, &mut random, &sender)
 }
 
-async fn finish_load(cluster: &Cluster, load: Load) {
+async fn finish_load(cluster: &Cluster, load: Load, recorder: &Recorder) {
     // A panic was reported where it happened.
     let _ = cluster
         .report
-        .within(LIVENESS_BOUND, "service-resumes", "the workload ends", load.finish())
+        .within(LIVENESS_BOUND, Rule::ServiceResumes, "the workload ends", load.finish())
         .await;
+    if recorder.operations(|_| true).iter().any(Operation::is_completed) {
+        cluster.report.pass(Rule::ValidResponses);
+    }
 }
 
 /// A part of a run in which no acknowledged write may be lost. A deliberate loss of the cluster
@@ -212,7 +220,7 @@ impl Epoch {
         };
         let header = cluster
             .report
-            .within(LIVENESS_BOUND, "service-resumes", "a delete", cluster.retry(delete))
+            .within(LIVENESS_BOUND, Rule::ServiceResumes, "a delete", cluster.retry(delete))
             .await;
         // Serializable reads must not find the keys on any member.
         cluster.settle().await;
@@ -222,15 +230,18 @@ impl Epoch {
     async fn finish(self, cluster: &Cluster) {
         let report = &cluster.report;
         cluster.settle().await;
-        finish_load(cluster, self.load).await;
+        finish_load(cluster, self.load, &self.recorder).await;
         cluster.is_epoch_over.set(true);
         let events = self.clients.finish(cluster).await;
         // The administrator may just have invalidated all tokens, so wait until the cached token is
         // no longer used.
         tokio::time::sleep(TOKEN_REUSE).await;
-        report.verdict(read_everything(&self.recorder, &cluster.members()).await);
+        let result = read_everything(&self.recorder, &cluster.members()).await;
+        report.verdict(Rule::ServiceResumes, result);
         let operations = self.recorder.operations(|_| true);
-        report.verdict(verdict_of(&operations));
+        for (name, check) in HISTORY_CHECKERS {
+            report.verdict(Rule::from_name(name).expect("it is listed"), check(&operations));
+        }
         events.check(&operations, report);
     }
 }

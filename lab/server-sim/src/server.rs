@@ -27,6 +27,7 @@ use tokio::time::{sleep, timeout};
 use crate::plan::{Feature, Plan};
 use crate::platform::{ControlPlane, SimulatedPlatform};
 use crate::report::Report;
+use crate::rules::Rule;
 
 pub(crate) const DATA_DIR: &str = "/nonexistent/simulated";
 const SPLIT_SYMPTOM: &str = "differs from the one that a quorum agrees on";
@@ -275,15 +276,15 @@ impl Server {
         let (result, downtime) = tokio::select! {
             biased;
             result = &mut process => {
-                self.report.require(result.is_err(), "member-runs", || {
+                self.report.require(result.is_err(), Rule::MemberRuns, || {
                     format!("{} exits without an error", self.name())
                 });
                 let has_started = !matches!(result, Err(ServeError::Start(_)));
-                self.report.require(!(must_fail && has_started), "refusal-persists", starts_again);
+                self.report.require(!(must_fail && has_started), Rule::RefusalPersists, starts_again);
                 (result, Some(Duration::from_millis(self.random.borrow_mut().between(100, 1500))))
             }
             () = sleep(refusal_delay), if must_fail => {
-                self.report.fail("refusal-persists", starts_again());
+                self.report.fail(Rule::RefusalPersists, starts_again());
                 return None;
             }
             interrupt = interrupts.recv() => {
@@ -338,7 +339,10 @@ impl Server {
     async fn await_exit(&self, process: Process) -> Result<(), ServeError> {
         if !self.plan.is_declared {
             let what = "SIGTERM ends a server";
-            return self.report.within(Duration::from_mins(1), "member-stops", what, process).await;
+            return self
+                .report
+                .within(Duration::from_mins(1), Rule::MemberStops, what, process)
+                .await;
         }
         self.is_terminating.set(true);
         let result = timeout(GRACE_PERIOD, process).await;
@@ -359,7 +363,7 @@ impl Server {
                 | StartError::OthersRun { .. }
                 | StartError::RestoreIncomplete { .. },
             ) => {
-                self.report.require(!self.is_healthy.get(), "healthy-member-runs", what);
+                self.report.require(!self.is_healthy.get(), Rule::HealthyMemberRuns, what);
                 self.was_rejected.set(true);
                 if matches!(error, Stopped(StopError::Refused { .. })) && !has_disk_fault {
                     self.is_refused_permanently.set(true);
@@ -380,7 +384,7 @@ impl Server {
             }
             _ => self.report.require(
                 has_disk_fault && !what().contains("a bug"),
-                "member-runs",
+                Rule::MemberRuns,
                 what,
             ),
         }

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time that the members may take to reach the same applied index.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const CHECKER: &str = "all members become the same";
+const CHECKER: &str = "members-converge";
 
 /// Reads every key that the workload may have written, on every member, and adds the reads to the
 /// history. The checkers then detect any acknowledged write that is missing and was not

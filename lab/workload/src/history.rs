@@ -165,6 +165,11 @@ pub struct Operation {
 }
 
 impl Operation {
+    /// Whether the operation has got a valid response.
+    pub fn is_completed(&self) -> bool {
+        self.response().is_some()
+    }
+
     /// The name of the operation's kind in the plural, such as "puts", for statistics.
     pub fn kind(&self) -> &'static str {
         match self.request {

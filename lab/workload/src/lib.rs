@@ -16,7 +16,7 @@ mod finish;
 mod history;
 mod load;
 
-pub use checkers::{Violation, verdict_of};
+pub use checkers::{HISTORY_CHECKERS, HistoryChecker, Violation, verdict_of};
 pub use client::{Client, Connecting, Members, written_pairs};
 pub use finish::{compare, read_everything};
 pub use history::{Operation, Recorder};

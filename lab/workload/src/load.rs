@@ -172,7 +172,7 @@ impl Worker {
                 Err(Failure::Invalid(what)) => {
                     let what = format!("op {id}, {ask:?} of group {group}, has {what}");
                     // The receiver is gone once the run has ended.
-                    let _ = self.common.violations.send(Violation::new("answers make sense", what));
+                    let _ = self.common.violations.send(Violation::new("valid-responses", what));
                     return;
                 }
             }

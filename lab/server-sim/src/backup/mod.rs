@@ -24,6 +24,7 @@ use crate::clients::scrape;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
 use crate::coverage::Event;
 use crate::plan::{Bootstrap, Fault, Feature};
+use crate::rules::Rule;
 
 /// The shorter backup retention that one member gets in runs with `Feature::DifferingRetention`.
 const SHORT_RETENTION: Duration = Duration::from_secs(3);
@@ -128,7 +129,7 @@ impl Backup {
         // backup may end, which can be too early by the length of an election.
         let is_honest =
             claimed.0 <= newest_us || self.skew_us() > 0 && self.has_writes_until(claimed).await;
-        self.cluster.report.require(is_honest, "status-is-honest", || {
+        self.cluster.report.require(is_honest, Rule::StatusIsHonest, || {
             format!("a server reports {claimed_s} s, and the backup ends at {newest_us} µs")
         });
     }
@@ -163,7 +164,7 @@ impl Backup {
             }
         }
         let what = format!("write {write} cannot be restored with the saved key");
-        self.cluster.report.fail("restorable-or-alert", what);
+        self.cluster.report.fail(Rule::RestorableOrAlert, what);
         false
     }
 
@@ -211,7 +212,7 @@ impl Backup {
         }
         let restored = self.find(write).await;
         let may_be_lost = !is_healthy || self.has_any(&[Feature::ShortLogHold]);
-        cluster.report.require(restored.is_some() || may_be_lost, "clean-stop-uploads", || {
+        cluster.report.require(restored.is_some() || may_be_lost, Rule::CleanStopUploads, || {
             format!("write {write} was acknowledged before SIGTERM, and cannot be restored")
         });
         restored
@@ -234,7 +235,7 @@ impl Backup {
         };
         self.cluster
             .report
-            .within(LIVENESS_BOUND, "status-is-honest", "a gap is reported", reported)
+            .within(LIVENESS_BOUND, Rule::StatusIsHonest, "a gap is reported", reported)
             .await;
     }
 
@@ -254,7 +255,7 @@ impl Backup {
             || self.has_any(&[Feature::ShortLogHold, Feature::DeletedObjects])
             || self.has_any(&[Feature::BucketFlaky, Feature::BucketTearing]);
         let ranges = self.view().await.ranges().count();
-        self.cluster.report.require(ranges == 1 || may_have_gap, "no-gap-below-the-cap", || {
+        self.cluster.report.require(ranges == 1 || may_have_gap, Rule::NoGapBelowTheCap, || {
             format!("there are {ranges} ranges")
         });
     }

@@ -10,6 +10,7 @@ use super::view::{Restored, View};
 use super::{Backup, SHORT_RETENTION};
 use crate::coverage::Event;
 use crate::plan::{Feature, Mistake, Step};
+use crate::rules::Rule;
 
 /// The allowed error in the timestamp of a backed-up log entry, in microseconds. The timestamp is
 /// derived from two clocks, which are not read at the same instant.
@@ -63,7 +64,7 @@ impl Backup {
             ]);
         self.cluster.report.require(
             may_fork || !view.has_forked(timeline),
-            "timelines-are-apart",
+            Rule::TimelinesAreApart,
             || format!("the timeline {timeline} has two branches"),
         );
     }
@@ -78,7 +79,7 @@ impl Backup {
         {
             self.cluster
                 .report
-                .fail("status-is-honest", format!("{verified} is verified: {error}"));
+                .fail(Rule::StatusIsHonest, format!("{verified} is verified: {error}"));
         }
     }
 
@@ -95,7 +96,7 @@ impl Backup {
             Ok(restored) => self.check_pairs(restored),
             Err(error) if self.is_excused(error) => {}
             Err(error) => {
-                self.cluster.report.fail("listing-is-honest", format!("{listed}: {error}"));
+                self.cluster.report.fail(Rule::ListingIsHonest, format!("{listed}: {error}"));
             }
         }
         result.ok()
@@ -118,7 +119,7 @@ impl Backup {
                 *revision = newest;
             }
         }
-        self.cluster.report.require(expected == restored.pairs, "restore-equals-history", || {
+        self.cluster.report.require(expected == restored.pairs, Rule::RestoreEqualsHistory, || {
             format!(
                 "{} has {:?}, but the response to write {:?} at {} had {:?}",
                 restored.moment, restored.pairs, restored.head, known.at, known.pairs
@@ -129,7 +130,7 @@ impl Backup {
     async fn check_base(&self, view: &View<'_>, base: Moment) {
         let Some(restored) = self.restore_listed(view, base).await else { return };
         let revision = restored.state.revision();
-        self.cluster.report.require(revision == revision_of(base), "listing-is-honest", || {
+        self.cluster.report.require(revision == revision_of(base), Rule::ListingIsHonest, || {
             format!(
                 "the base {base} has revision {revision}, and is listed with {}",
                 revision_of(base)
@@ -165,7 +166,7 @@ impl Backup {
             Err(_) if self.has_any(&[Feature::DeletedObjects]) => return,
             Err(error) => format!("no longer restores: {error}"),
         };
-        self.cluster.report.fail("point-is-stable", format!("{} {what}", promise.point));
+        self.cluster.report.fail(Rule::PointIsStable, format!("{} {what}", promise.point));
     }
 
     /// Checks that a restore of `latest`, if it succeeds, has all writes of the states that were
@@ -181,7 +182,7 @@ impl Backup {
         for promise in self.promises.borrow().iter() {
             let is_meant = timeline.is_none_or(|timeline| timeline == promise.point.timeline);
             let holds = !is_meant || self.history.contains(latest.head, promise.head);
-            self.cluster.report.require(holds, "restore-never-guesses", || {
+            self.cluster.report.require(holds, Rule::RestoreNeverGuesses, || {
                 format!("latest is {}, which lacks writes of {}", latest.moment, promise.point)
             });
         }
@@ -190,7 +191,7 @@ impl Backup {
     fn check_cluster(&self, view: &View<'_>, restored: &Restored) {
         self.cluster.report.require(
             !view.is_foreign(restored.moment.point.timeline),
-            "restore-never-guesses",
+            Rule::RestoreNeverGuesses,
             || format!("{} belongs to another cluster", restored.moment),
         );
     }
@@ -207,7 +208,7 @@ impl Backup {
             .restore(None, Target::Point(end.moment.point))
             .await;
         let differs = result.is_ok_and(|restored| restored.state_hash != end.state_hash);
-        self.cluster.report.require(!differs, "restore-never-guesses", || {
+        self.cluster.report.require(!differs, Rule::RestoreNeverGuesses, || {
             format!("with damaged objects, {} restores to another state", end.moment)
         });
     }
@@ -238,7 +239,7 @@ impl Backup {
                 Err(error) if self.is_excused(&error) => return,
                 Err(error) => format!("does not restore: {error}"),
             };
-        self.cluster.report.fail("restore-equals-history", format!("revision {revision} {what}"));
+        self.cluster.report.fail(Rule::RestoreEqualsHistory, format!("revision {revision} {what}"));
     }
 
     /// Restores the state as of a random recent time, and checks that it has no write that was sent
@@ -265,7 +266,7 @@ impl Backup {
                     || self.skew_us() > 0
                     || self.has_any(&[Feature::WrongClocks]);
                 return report
-                    .require(may_fail, "listing-is-honest", || format!("{time}: {error}"));
+                    .require(may_fail, Rule::ListingIsHonest, || format!("{time}: {error}"));
             }
         };
         self.check_cluster(view, &restored);
@@ -278,7 +279,7 @@ impl Backup {
         let needed = self.history.ancestors(end.head).find(is_earlier);
         let is_complete = restored.moment.point.timeline != timeline
             || self.history.contains(restored.head, needed);
-        report.require(is_complete, "restore-not-before-target", || {
+        report.require(is_complete, Rule::RestoreNotBeforeTarget, || {
             format!("{time} restores to {}, without the earlier write {needed:?}", restored.moment)
         });
     }
@@ -297,7 +298,7 @@ impl Backup {
     fn check_not_after(&self, restored: &Restored, time: Timestamp) {
         let limit_us = time.0 + self.skew_us() + ROUNDING_US;
         let is_late = restored.head.is_some_and(|head| self.history.get(head).sent_at.0 > limit_us);
-        self.cluster.report.require(!is_late, "restore-not-after-target", || {
+        self.cluster.report.require(!is_late, Rule::RestoreNotAfterTarget, || {
             format!(
                 "{time} restores to {}, with the later write {:?}",
                 restored.moment, restored.head

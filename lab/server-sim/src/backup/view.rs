@@ -11,6 +11,7 @@ use tenure_store::Snapshot;
 use super::history::{Head, Pairs, head_of, pairs_of};
 use crate::bucket::{FaultyBucket, SAVED_KEY};
 use crate::cluster::Cluster;
+use crate::rules::Rule;
 
 /// A fault-free copy of the backup bucket at one moment, with the catalog of the states that can be
 /// restored from it.
@@ -81,7 +82,7 @@ impl View<'_> {
         let store = replay.state().machine().store();
         let state = store.snapshot();
         let unreadable = state.records().find(|(_, event)| event.kv.value.read().is_err());
-        self.cluster.report.require(unreadable.is_none(), "restore-is-complete", || {
+        self.cluster.report.require(unreadable.is_none(), Rule::RestoreIsComplete, || {
             format!("the state at {moment} lacks a value")
         });
         let pairs = pairs_of(&state);

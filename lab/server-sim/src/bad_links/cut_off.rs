@@ -12,6 +12,7 @@ use crate::clients::open_watch;
 use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, TOKEN_REUSE, error_of, get, put};
 use crate::faults::BLACK_HOLE;
 use crate::plan::Feature;
+use crate::rules::Rule;
 use crate::server::{Server, TOKEN_TTL};
 
 /// The time in which a member must notice that it has no leader, and begin to drain.
@@ -46,7 +47,7 @@ async fn check_draining(
         impair_link(peer);
     }
     let (end, other_end) = tokio::join!(timeout(limit, end), timeout(limit, other_end));
-    let require = |holds, what: String| cluster.report.require(holds, "clients-leave", || what);
+    let require = |holds, what: String| cluster.report.require(holds, Rule::ClientsLeave, || what);
     require(other_end.is_err(), format!("a watch in the quorum ends with {other_end:?}"));
     let error = end.ok().map(|status| status.as_ref().and_then(error_of));
     let expected = (!cluster.uses(Feature::NoDraining)).then_some(ApiError::Draining);
@@ -74,7 +75,7 @@ async fn watch(cluster: &Cluster, member: usize) -> (Client, impl Future<Output 
         Some((open_watch(&client, request).await.ok()?, client))
     });
     let ((requests, mut responses), client) =
-        cluster.report.within(LIVENESS_BOUND, "service-resumes", "a watch", open).await;
+        cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a watch", open).await;
     let end = async move {
         let _requests = requests;
         loop {

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
+use crate::rules::Rule;
 use crate::server::{CLIENT_PORT, url};
 
 pub(super) const TTL: Duration = Duration::from_secs(5);
@@ -111,7 +112,7 @@ async fn connect(cluster: &Cluster, member: usize) -> (Client, i64) {
         let lease = client.with_timeout(LeaseClient::new(client.grpc()).lease_grant(request)).await;
         Some((client, lease.ok()?.id))
     });
-    cluster.report.within(LIVENESS_BOUND, "service-resumes", "a lease", granted).await
+    cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a lease", granted).await
 }
 
 async fn await_expiry(client: &Client, id: i64) {

@@ -20,6 +20,7 @@ use crate::coverage::Event;
 use crate::faults::placement::{end_slowdowns, set_own_priority};
 use crate::faults::{self, BLACK_HOLE, bandwidth, limit_uplinks};
 use crate::plan::BadLinks;
+use crate::rules::Rule;
 use crate::server::{Server, Signal};
 
 /// The number of percentage points by which fewer puts, or fewer reads, may succeed than in the
@@ -55,7 +56,8 @@ pub(crate) async fn check(cluster: &Cluster, kind: BadLinks) {
     // Earlier transfers must not keep leader placement from acting, nor this trial afterwards.
     reset_priorities(cluster).await;
     let leader = cluster.retry(async |_| faults::leader(cluster).await);
-    let leader = cluster.report.within(LIVENESS_BOUND, "service-resumes", "a leader", leader).await;
+    let leader =
+        cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a leader", leader).await;
     let mut followers = cluster.shuffled();
     followers.retain(|server| server.index != leader.index);
     let trial = Trial {
@@ -73,7 +75,7 @@ pub(crate) async fn check(cluster: &Cluster, kind: BadLinks) {
     trial.check_absolute(&results);
     // Lost values and a failing backup move leadership too, at other times than in the control.
     if impeded_transfers(cluster).await == impeded_before {
-        cluster.report.require(thin_leadership <= RECOVERY_TIME, "transfer-undone", || {
+        cluster.report.require(thin_leadership <= RECOVERY_TIME, Rule::TransferUndone, || {
             format!("{kind:?}: a member with thin uplinks leads for {thin_leadership:?}")
         });
         if results.puts_percent.min(results.reads_percent) + TOLERANCE_PERCENT < 100 {
@@ -220,18 +222,18 @@ impl Trial<'_> {
         let what = || format!("{:?}: {results:?}", self.kind);
         if self.kind == BadLinks::BlackHole {
             let serves = results.puts_percent + TOLERANCE_PERCENT >= 100;
-            report.require(serves, "stalled-leader-replaced", what);
+            report.require(serves, Rule::StalledLeaderReplaced, what);
         }
         if self.kind == BadLinks::Overload {
             // etcd's Go client renews after a third of the TTL, and gives up at its end.
             report.require(
                 results.longest_renewal < TTL * 2 / 3,
-                "sessions-survive-overload",
+                Rule::SessionsSurviveOverload,
                 what,
             );
         }
-        report.require(results.lost_leases == 0, "renewed-lease-lives", what);
-        report.require(results.abandoned_lease_expired, "abandoned-lease-expires", what);
+        report.require(results.lost_leases == 0, Rule::RenewedLeaseLives, what);
+        report.require(results.abandoned_lease_expired, Rule::AbandonedLeaseExpires, what);
     }
 
     async fn compare_with_control(&self, results: &Results) {
@@ -243,13 +245,13 @@ impl Trial<'_> {
                 sleep(RETRY_DELAY).await;
             }
         };
-        cluster.report.within(LIVENESS_BOUND, "service-resumes", "move-leader", move_back).await;
+        cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "move-leader", move_back).await;
         let impeded_before = impeded_transfers(cluster).await;
         let (control, _) = self.run().await;
         let has_other_leader = impeded_transfers(cluster).await != impeded_before;
         let is_no_worse = results.puts_percent + TOLERANCE_PERCENT >= control.puts_percent
             && results.reads_percent + TOLERANCE_PERCENT >= control.reads_percent;
-        cluster.report.require(is_no_worse || has_other_leader, "no-worse-than-plain-raft", || {
+        cluster.report.require(is_no_worse || has_other_leader, Rule::NoWorseThanPlainRaft, || {
             format!("{:?}: {results:?}, but {control:?} in the control", self.kind)
         });
         restart_all(cluster, false).await;
@@ -270,7 +272,7 @@ async fn await_direct_links(cluster: &Cluster) {
             }
         }
     };
-    cluster.report.within(DIRECT_LINK_TIME, "service-resumes", "direct links", all_direct).await;
+    cluster.report.within(DIRECT_LINK_TIME, Rule::ServiceResumes, "direct links", all_direct).await;
 }
 
 /// Returns the number of transfers that each server has started because of an impediment.
@@ -304,5 +306,5 @@ async fn set_priority(cluster: &Cluster, server: &Server, priority: u32) {
     let set = cluster.retry(async |_| {
         set_own_priority(&cluster.dialer.root(server.index, TIMEOUT).await?, priority).await
     });
-    cluster.report.within(LIVENESS_BOUND, "service-resumes", "a priority is set", set).await;
+    cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a priority is set", set).await;
 }

@@ -24,9 +24,9 @@ use tonic::{Code, Request, Status};
 use super::watches;
 use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, error_of, get, put};
 use crate::plan::Feature;
+use crate::rules::Rule;
 use crate::server::{ROOT, TOKEN_TTL};
 
-const CHECKER: &str = "permissions";
 /// The name of the test users' role, and of the only key that this role may read and write.
 const SECRET: &str = "secret";
 const PASSWORD: &str = "first";
@@ -246,7 +246,7 @@ impl Administrator {
         let is_refused = |status: &Status| {
             is_denial(status) || error_of(status) == Some(ApiError::AuthNotEnabled)
         };
-        cluster.report.require(!token.as_ref().is_err_and(is_refused), CHECKER, || {
+        cluster.report.require(!token.as_ref().is_err_and(is_refused), Rule::Permissions, || {
             format!("{user} cannot log in: {token:?}")
         });
         Some((token.ok()?, asked_at))
@@ -267,11 +267,11 @@ impl Administrator {
             let may_be_old =
                 issued_at.elapsed() > TOKEN_TTL / 2 || cluster.plan.has(Feature::WrongClocks);
             let holds = may_be_old || !result.as_ref().is_err_and(is_denial);
-            report.require(holds, CHECKER, || {
+            report.require(holds, Rule::Permissions, || {
                 format!("{} denies {user} a {kind:?}: {result:?}", server.name())
             });
             let is_denied = probe(&client, kind, "other").await.is_err();
-            report.require(is_denied, CHECKER, || {
+            report.require(is_denied, Rule::Permissions, || {
                 format!("{} lets {user} {kind:?} another key", server.name())
             });
         }
@@ -281,10 +281,10 @@ impl Administrator {
             let forged = format!("{}.{}", token.split('.').next()?, "A".repeat(43));
             let is_denied =
                 probe(&client.with_token(Some(&forged)), Probe::Get, SECRET).await.is_err();
-            report.require(is_denied, CHECKER, || {
+            report.require(is_denied, Rule::Permissions, || {
                 "a token without a signature is accepted".to_owned()
             });
-            report.require(client.log_in(user, "wrong").await.is_err(), CHECKER, || {
+            report.require(client.log_in(user, "wrong").await.is_err(), Rule::Permissions, || {
                 "a wrong password is accepted".to_owned()
             });
         }
@@ -297,7 +297,7 @@ impl Administrator {
         self.denied.push(Some(token));
         if !matches!(change, Change::RevokeRole(_)) {
             let is_denied = client?.log_in(user, PASSWORD).await.is_err();
-            report.require(is_denied, CHECKER, || {
+            report.require(is_denied, Rule::Permissions, || {
                 format!("the old password is accepted after {change:?}")
             });
         }
@@ -332,7 +332,7 @@ impl Administrator {
         let what = || format!("{} grants a {kind:?} with {who}", server.name());
         cluster.report.require(
             is_denied || !was_healthy || !server.is_healthy.get(),
-            CHECKER,
+            Rule::Permissions,
             what,
         );
         Some(())
@@ -365,13 +365,13 @@ impl Administrator {
             let _ = message.send(get(SECRET)).await;
         };
         let (response, ()) = tokio::join!(slow_call, send_late);
-        cluster
-            .report
-            .require(response.is_err(), CHECKER, || "a slow call outlasts its token".to_owned());
+        cluster.report.require(response.is_err(), Rule::Permissions, || {
+            "a slow call outlasts its token".to_owned()
+        });
         for server in &cluster.servers {
             let Some(client) = connect(server.index).await else { continue };
             let is_denied = probe(&client, Probe::Get, SECRET).await.is_err();
-            cluster.report.require(is_denied, CHECKER, || {
+            cluster.report.require(is_denied, Rule::Permissions, || {
                 format!("{} accepts an expired token", server.name())
             });
         }

@@ -11,9 +11,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Dialer, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, list, put};
+use crate::rules::Rule;
 use crate::server::{CLIENT_PORT, METRICS_PORT};
 
-const CHECKER: &str = "budgets";
 /// The number of idle connections that a client opens to exhaust a server. It exceeds the
 /// descriptor limit of a simulated server.
 const IDLE_CONNECTIONS: usize = 70;
@@ -88,7 +88,7 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
         if let Some(samples) = scrape(&cluster, member).await {
             let clients = samples["tenure_clients"];
             let limit = samples["tenure_max_clients"];
-            cluster.report.require(clients <= limit, CHECKER, || {
+            cluster.report.require(clients <= limit, Rule::Budgets, || {
                 format!("{clients} clients, with a limit of {limit}")
             });
         }
@@ -101,7 +101,7 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
             let what = || format!("a large response has values of {lengths:?} bytes");
             cluster.report.require(
                 lengths == [LARGE_VALUE_BYTES; LARGE_VALUES],
-                "large-responses",
+                Rule::LargeResponses,
                 what,
             );
         }
@@ -127,7 +127,7 @@ pub(crate) async fn resize_memory(cluster: Rc<Cluster>) {
             sleep(TIMEOUT).await;
         }
     };
-    cluster.report.within(LIVENESS_BOUND / 2, CHECKER, "the budget follows", follows).await;
+    cluster.report.within(LIVENESS_BOUND / 2, Rule::Budgets, "the budget follows", follows).await;
 }
 
 /// Checks that every server releases all client resources after the clients have disconnected.
@@ -144,7 +144,7 @@ pub(crate) async fn check_released(cluster: &Cluster) {
             if Instant::now() > give_up {
                 let what = held.flatten().unwrap_or("no metrics");
                 return cluster.report.fail(
-                    CHECKER,
+                    Rule::Budgets,
                     format!("{} has no clients, and still has {what}", server.name()),
                 );
             }

@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::watches;
 use crate::cluster::{Cluster, RETRY_DELAY, list, put};
 use crate::plan::Feature;
+use crate::rules::Rule;
 
 const DIRECTORY: &str = "cached";
 const KEYS: u64 = 8;
@@ -124,7 +125,7 @@ impl Cache {
         let Ok(response) = client.with_timeout(client.kv().range(request)).await else { return };
         let is_judged = cluster.recovered_at.get() == Some(recovered_at);
         let holds = !is_judged || self.pairs.values().eq(&response.kvs);
-        cluster.report.require(holds, "cache-equals-state", || {
+        cluster.report.require(holds, Rule::CacheEqualsState, || {
             format!("a cache differs from the keys at its revision {}", self.revision)
         });
     }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request};
 
 use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, error_of, get, list, put};
+use crate::rules::Rule;
 
 const TTL: Duration = Duration::from_secs(3);
 
@@ -93,7 +94,7 @@ async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) ->
             Some(true) => {}
             Some(false) => {
                 let left = lease.promised_until - Instant::now();
-                cluster.report.require(left.is_zero(), "lease-not-early", || {
+                cluster.report.require(left.is_zero(), Rule::LeaseNotEarly, || {
                     format!("{key} is gone {left:?} early")
                 });
             }
@@ -119,9 +120,9 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
     if is_locked && Instant::now() < lease.promised_until {
         let other =
             holder.replace(Some(lease.promised_until)).filter(|&until| Instant::now() < until);
-        cluster
-            .report
-            .require(other.is_none(), "lock-exclusive", || "two clients hold the lock".to_owned());
+        cluster.report.require(other.is_none(), Rule::LockExclusive, || {
+            "two clients hold the lock".to_owned()
+        });
         cluster.pause(600).await;
         holder.set(holder.get().filter(|&until| until != lease.promised_until));
     }
@@ -154,7 +155,7 @@ pub(super) async fn write_once(cluster: Rc<Cluster>) {
             Ok(response) => {
                 let version = response.prev_kv.map_or(0, |pair| pair.version) + 1;
                 let what = || format!("after {serial} writes the key has version {version}");
-                cluster.report.require(version == serial, "executed-at-most-once", what);
+                cluster.report.require(version == serial, Rule::ExecutedAtMostOnce, what);
                 serial += 1;
             }
             // Retrying cannot succeed: either the session belongs to the user from before

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::leases;
 use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, get, put};
+use crate::rules::Rule;
 
 /// The TTL of a lease, and the timeout of a session. It is longer than a cluster takes to start.
 pub(super) const TTL: Duration = Duration::from_secs(5);
@@ -92,7 +93,7 @@ async fn use_session<S: Session>(
         let since_recovery = cluster.recovered_at.get().map_or(Duration::ZERO, |at| at.elapsed());
         cluster.report.require(
             count <= 1 || since_recovery <= TTL,
-            "one-holder-after-recovery",
+            Rule::OneHolderAfterRecovery,
             || {
                 format!(
                     "two {} clients hold one lock {since_recovery:?} after the recovery",

@@ -9,6 +9,7 @@ use tenure_api::pb::etcdserverpb::{MemberListRequest, MemberListResponse};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, RETRY_DELAY, get};
+use crate::rules::Rule;
 
 /// The time from the start of a run in which no member can have given up on publishing its URLs.
 const LIMIT: Duration = Duration::from_secs(2);
@@ -26,7 +27,7 @@ pub(crate) async fn check_published(cluster: Rc<Cluster>, member: usize) {
     let Ok(list) = timeout(LIMIT, first_list).await else { return };
     let id = list.header.unwrap_or_default().member_id;
     let lacks_urls = list.members.iter().any(|it| it.id == id && it.client_urls.is_empty());
-    cluster.report.require(!lacks_urls, "serving-member-listed", || {
+    cluster.report.require(!lacks_urls, Rule::ServingMemberListed, || {
         format!("n{} serves, but lists no client URL for itself", member + 1)
     });
 }

@@ -23,6 +23,7 @@ pub(crate) use self::member_list::check_published;
 pub(crate) use self::watches::open as open_watch;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
+use crate::rules::Rule;
 
 /// The client tasks that run until the next deliberate loss of the cluster, or the end of the run.
 pub(crate) struct Clients {
@@ -101,7 +102,7 @@ impl Clients {
     pub(crate) async fn finish(self, cluster: &Cluster) -> Rc<watches::Events> {
         for (what, task) in self.tasks {
             // A panic was reported where it happened.
-            let _ = cluster.report.within(LIVENESS_BOUND, "waiting-ends", what, task).await;
+            let _ = cluster.report.within(LIVENESS_BOUND, Rule::WaitingEnds, what, task).await;
         }
         self.events
     }

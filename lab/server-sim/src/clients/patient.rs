@@ -8,6 +8,7 @@ use tenure_api::ApiError;
 use tenure_workload::Client;
 
 use crate::cluster::{Cluster, LIVENESS_BOUND, error_of, get, put};
+use crate::rules::Rule;
 
 /// Runs a client of one member until the final checks begin. The client writes new keys, and checks
 /// that it can read `acknowledged`, the key most recently written through any member. At the end it
@@ -29,7 +30,7 @@ pub(super) async fn run(
             && cluster.percent(50)
         {
             let is_missing = exists(&client, &key).await == Some(false);
-            cluster.report.require(!is_missing, "read-sees-writes", || {
+            cluster.report.require(!is_missing, Rule::ReadSeesWrites, || {
                 format!("n{} does not have {key}", member + 1)
             });
             continue;
@@ -47,7 +48,7 @@ pub(super) async fn run(
     }
     for key in refused {
         let is_written = cluster.retry(async |client: Client| exists(&client, &key).await).await;
-        cluster.report.require(!is_written, "refused-means-not-executed", || {
+        cluster.report.require(!is_written, Rule::RefusedMeansNotExecuted, || {
             format!("{key} was refused, and is there")
         });
     }

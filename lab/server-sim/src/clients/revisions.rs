@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, get};
+use crate::rules::Rule;
 use crate::server::Server;
 
 /// Checks that `server` never serves an older revision than it has served before, unless the
@@ -21,7 +22,7 @@ pub(super) async fn run(cluster: Rc<Cluster>, server: Rc<Server>) {
         {
             let now = (directory, response.header.map_or(0, |header| header.revision));
             let what = || format!("{} serves revision {} after {}", server.name(), now.1, shown.1);
-            cluster.report.require(now >= shown, "visible-revision-never-falls", what);
+            cluster.report.require(now >= shown, Rule::VisibleRevisionNeverFalls, what);
             shown = now;
             cluster.pause(1000).await;
         }

@@ -18,6 +18,7 @@ use tonic::Code;
 
 use super::leases::grant;
 use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, list, put};
+use crate::rules::Rule;
 use crate::server::ROOT;
 
 /// The tenant's quota. It never changes, because a change that has timed out may be executed at any
@@ -74,7 +75,6 @@ async fn disconnect(
     tenant: &Client,
     key: String,
 ) -> Option<()> {
-    const CHECKER: &str = "holder-is-found";
     let report = &cluster.report;
     let mut admin = AdminClient::new(operator.grpc());
     let request = HoldersRequest { name: key.clone().into() };
@@ -84,7 +84,7 @@ async fn disconnect(
 
     let rows = operator.with_timeout(admin.load(LoadRequest {})).await.ok()?.rows;
     let mut writers = rows.into_iter().filter(|row| row.writes > 0).filter_map(|row| row.client);
-    report.require(writers.any(|it| it.address == address), CHECKER, || {
+    report.require(writers.any(|it| it.address == address), Rule::HolderIsFound, || {
         format!("{address} holds {key}, and has no write in the load")
     });
 
@@ -92,7 +92,7 @@ async fn disconnect(
     operator.with_timeout(admin.disconnect(request)).await.ok()?;
     tracing::info!("operator: has disconnected {address}");
     sleep(RETRY_DELAY).await;
-    report.require(!tenant.can_read().await, CHECKER, || {
+    report.require(!tenant.can_read().await, Rule::HolderIsFound, || {
         format!("the holder of {key} is served after {address} was disconnected")
     });
     Some(())
@@ -116,7 +116,7 @@ async fn check_usage(cluster: &Cluster, operator: &Client, directory: &str) -> O
         let keys = pairs.len() as u64;
         let bytes: u64 = pairs.iter().map(|pair| (pair.key.len() + pair.value.len()) as u64).sum();
         let is_right = keys <= MAX_KEYS && reported == Some((keys, bytes));
-        cluster.report.require(is_right, "prefix-usage", || {
+        cluster.report.require(is_right, Rule::PrefixUsage, || {
             format!("{directory} has {keys} keys of {bytes} bytes, and {call} reports {reported:?}")
         });
     }

@@ -24,6 +24,7 @@ use tonic::{Status, Streaming};
 
 use crate::cluster::{Cluster, RETRY_DELAY, put};
 use crate::report::Report;
+use crate::rules::Rule;
 
 /// The events and progress notifications that all watchers have received.
 #[derive(Default)]
@@ -53,7 +54,7 @@ impl Events {
                 let expected = all.iter().filter(|pair| pair.key.starts_with(prefix.as_bytes()));
                 let is_equal =
                     expected.eq(changes.iter().filter(|pair| pair.mod_revision == *revision));
-                report.require(is_equal, "watch-reliable", || {
+                report.require(is_equal, Rule::WatchReliable, || {
                     format!("two watchers differ at revision {revision}")
                 });
             }
@@ -63,7 +64,11 @@ impl Events {
                 changes.iter().any(|pair| pair.key == key && pair.value == value)
             };
             let what = || format!("revision {revision} lacks the event of its put");
-            report.require(by_revision.get(&revision).is_none_or(is_shown), "watch-reliable", what);
+            report.require(
+                by_revision.get(&revision).is_none_or(is_shown),
+                Rule::WatchReliable,
+                what,
+            );
         }
     }
 }
@@ -163,7 +168,11 @@ impl Watcher {
                         "a watch at revision {next} is cancelled by a compaction at {compacted}"
                     )
                 };
-                cluster.report.require(compacted == 0 || compacted > next, "watch-reliable", what);
+                cluster.report.require(
+                    compacted == 0 || compacted > next,
+                    Rule::WatchReliable,
+                    what,
+                );
                 // A forced new cluster jumps to a much higher revision, which changes no key.
                 let has_jumped = compacted - next > i64::from(u32::MAX);
                 self.next = next.max(compacted + i64::from(has_jumped));
@@ -177,7 +186,7 @@ impl Watcher {
                          {written}"
                     )
                 };
-                cluster.report.require(revision >= written, "watch-created", what);
+                cluster.report.require(revision >= written, Rule::WatchCreated, what);
                 self.next = revision + 1;
             }
         }
@@ -200,10 +209,10 @@ impl Watcher {
         };
         let is_ordered =
             revisions.is_sorted() && revisions.first().is_none_or(|&first| first >= next);
-        report.require(is_ordered, "watch-ordered", what);
+        report.require(is_ordered, Rule::WatchOrdered, what);
         report.require(
             !self.prefix.is_empty() || revisions.iter().copied().eq(next..=last),
-            "watch-reliable",
+            Rule::WatchReliable,
             what,
         );
         if last >= next {

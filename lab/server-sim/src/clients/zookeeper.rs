@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT};
 use crate::plan::Feature;
+use crate::rules::Rule;
 use crate::server::ZOOKEEPER_PORT;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
@@ -175,8 +176,8 @@ pub(super) async fn run(cluster: Rc<Cluster>, shared_version: Rc<Cell<i32>>) {
 }
 
 impl Client {
-    fn require(&self, holds: bool, checker: &'static str, what: &str) {
-        self.cluster.report.require(holds, checker, || what.to_owned());
+    fn require(&self, holds: bool, rule: Rule, what: &str) {
+        self.cluster.report.require(holds, rule, || what.to_owned());
     }
 
     /// Connects to a random member, and resumes the session or creates a new one. Sometimes sends a
@@ -199,7 +200,11 @@ impl Client {
         let is_granted = response.get_i32() > 0;
         let id = response.get_i64();
         if is_impostor {
-            self.require(!is_granted, "permissions", "a session is resumed with a wrong password");
+            self.require(
+                !is_granted,
+                Rule::Permissions,
+                "a session is resumed with a wrong password",
+            );
             return None;
         }
         if !is_granted {
@@ -208,7 +213,7 @@ impl Client {
             let is_early = Instant::now() < session.promised_until && !is_fenced;
             self.require(
                 !is_early,
-                "session-not-early",
+                Rule::SessionNotEarly,
                 "a session has expired before its timeout",
             );
             return None;
@@ -303,13 +308,13 @@ impl Client {
             error = frame.get_i32();
             self.require(
                 xid == expected_xid,
-                "session-order",
+                Rule::SessionOrder,
                 "responses are not in the order of their requests",
             );
             if error == 0 {
                 self.require(
                     zxid >= self.last_zxid,
-                    "zxid-never-falls",
+                    Rule::ZxidNeverFalls,
                     "a response has an older zxid than an earlier one",
                 );
                 self.last_zxid = zxid;
@@ -335,7 +340,7 @@ impl Client {
             (Request::CreateOwn, 0 | NODE_EXISTS) => {
                 self.require(
                     error != 0 || !session.has_own_node,
-                    "session-not-early",
+                    Rule::SessionNotEarly,
                     "an ephemeral znode has gone before its session",
                 );
                 session.has_own_node = true;
@@ -350,7 +355,7 @@ impl Client {
                     found == session.written || found > session.written && !connection.has_written;
                 self.require(
                     holds,
-                    "session-order",
+                    Rule::SessionOrder,
                     "a read does not show exactly the session's earlier writes",
                 );
             }
@@ -361,20 +366,20 @@ impl Client {
                 let version = get_version(&mut body);
                 self.require(
                     version >= floor.unwrap_or(0),
-                    "sync-sees-all",
+                    Rule::SyncSeesAll,
                     "a read after a sync misses a write",
                 );
                 let is_announced = connection.watched.is_none_or(|watched| watched == version);
                 self.require(
                     is_announced,
-                    "event-before-response",
+                    Rule::EventBeforeResponse,
                     "a response shows a change before its event",
                 );
                 connection.watched = connection.watched.or(floor.map(|_| version));
                 self.shared_version.set(self.shared_version.get().max(version));
             }
             (Request::GetProtected, 0) => {
-                self.require(false, "permissions", "a znode is read against its ACL");
+                self.require(false, Rule::Permissions, "a znode is read against its ACL");
             }
             (Request::Create(_), 0 | NODE_EXISTS)
             | (Request::Sync, 0)
@@ -389,7 +394,7 @@ impl Client {
             (_, NO_NODE | NO_AUTH) => {
                 self.cluster
                     .report
-                    .fail("session-order", format!("{request:?} fails with the error {error}"));
+                    .fail(Rule::SessionOrder, format!("{request:?} fails with the error {error}"));
             }
             _ => return None,
         }

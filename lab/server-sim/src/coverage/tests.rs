@@ -1,4 +1,4 @@
-//! Tests of what the seeds draw. No plan is played.
+//! Tests of what the seeds draw, and of what counts as covered. No plan is played.
 
 use super::*;
 
@@ -120,4 +120,15 @@ fn every_possible_pair_of_choices_is_drawn() {
         }
     }
     assert!(errors.is_empty(), "{errors:#?}");
+}
+
+#[test]
+fn a_pair_is_covered_only_if_the_rules_of_both_halves_were_judged() {
+    let events = BTreeSet::from([Feature::Auth, Feature::Cache].map(Event::Feature));
+    let pairs = |of_cache: Option<Verdict>| {
+        let mut verdicts = Verdicts::from([(Rule::Permissions.name(), Verdict::Passed)]);
+        verdicts.extend(of_cache.map(|verdict| (Rule::CacheEqualsState.name(), verdict)));
+        Coverage::from_run(&events, &verdicts).0.len()
+    };
+    assert_eq!([Some(Verdict::Passed), Some(Verdict::Skipped("why")), None].map(pairs), [1, 0, 0]);
 }

@@ -18,6 +18,7 @@ use self::partial::{PartialPartition, await_service};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
 use crate::coverage::Event;
 use crate::plan::{Fault, Feature};
+use crate::rules::Rule;
 use crate::server::{Server, Signal};
 
 /// The longest time for which a fault keeps a server down.
@@ -53,7 +54,7 @@ pub(crate) async fn inject_and_check(cluster: &Cluster, duration: Duration) {
     // learner can be the hub only once it has joined.
     let must_wait = cluster.plan.is_declared || cluster.plan.has(Feature::Learner);
     if isolates || is_partial && must_wait {
-        await_service(cluster, &cluster.servers, LIVENESS_BOUND, "service-resumes").await;
+        await_service(cluster, &cluster.servers, LIVENESS_BOUND, Rule::ServiceResumes).await;
     }
     let partition = PartialPartition::begin(cluster, isolates);
     inject_brief_faults(cluster, duration).await;

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
 use crate::plan::Feature;
+use crate::rules::Rule;
 use crate::server::Server;
 
 /// A partial partition that is in effect. Dropping it repairs the links.
@@ -57,7 +58,7 @@ impl PartialPartition<'_> {
 
     /// Checks that each connected server serves writes and reads. No other faults may be active.
     pub(super) async fn check(&self) {
-        await_service(self.cluster, &self.connected, LIVENESS_BOUND / 2, "any-path-serves").await;
+        await_service(self.cluster, &self.connected, LIVENESS_BOUND / 2, Rule::AnyPathServes).await;
     }
 }
 
@@ -74,12 +75,12 @@ impl Drop for PartialPartition<'_> {
 }
 
 /// Waits until each of `servers` has served, as a voter or a learner. Reports a violation of
-/// `checker` if one takes longer than `bound`.
+/// `rule` if one takes longer than `bound`.
 pub(super) async fn await_service(
     cluster: &Cluster,
     servers: &[Rc<Server>],
     bound: Duration,
-    checker: &'static str,
+    rule: Rule,
 ) {
     for server in servers {
         let service = async {
@@ -87,6 +88,6 @@ pub(super) async fn await_service(
                 sleep(RETRY_DELAY).await;
             }
         };
-        cluster.report.within(bound, checker, &format!("{} serves", server.name()), service).await;
+        cluster.report.within(bound, rule, &format!("{} serves", server.name()), service).await;
     }
 }

@@ -13,6 +13,7 @@ use tonic::Request;
 use super::leader;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of, put};
 use crate::plan::Feature;
+use crate::rules::Rule;
 use crate::server::Server;
 
 /// The time within which leadership must move, and for which it must then stay. It includes the
@@ -59,22 +60,22 @@ pub(crate) async fn check(cluster: &Cluster) {
         set_own_priority(&client, u32::MAX).await
     };
     let id = report
-        .within(LIVENESS_BOUND, "service-resumes", "a priority is set", cluster.retry(prefer))
+        .within(LIVENESS_BOUND, Rule::ServiceResumes, "a priority is set", cluster.retry(prefer))
         .await;
     let moved = write_until(cluster, |leader| leader == id);
-    report.within(PLACEMENT_BOUND, "leader-moves", "the highest priority leads", moved).await;
+    report.within(PLACEMENT_BOUND, Rule::LeaderMoves, "the highest priority leads", moved).await;
 
     slow_down(cluster, favourite);
     let moved = write_until(cluster, |leader| leader != id);
-    report.within(PLACEMENT_BOUND, "leader-moves", "a slow leader is replaced", moved).await;
+    report.within(PLACEMENT_BOUND, Rule::LeaderMoves, "a slow leader is replaced", moved).await;
 
     let move_back = cluster.retry(async |client: Client| client.move_leader(id).await.ok());
-    report.within(LIVENESS_BOUND, "service-resumes", "move-leader succeeds", move_back).await;
+    report.within(LIVENESS_BOUND, Rule::ServiceResumes, "move-leader succeeds", move_back).await;
     sleep(RETRY_DELAY).await;
     let before = status(cluster).await.raft_term;
     sleep(PLACEMENT_BOUND / 2).await;
     let after = status(cluster).await.raft_term;
-    report.require(after == before, "leader-stays", || {
+    report.require(after == before, Rule::LeaderStays, || {
         format!("{} was chosen in term {before}, and now it is term {after}", favourite.name())
     });
     end_slowdowns(cluster);
@@ -114,7 +115,7 @@ async fn write_until(cluster: &Cluster, is_wanted: impl Fn(u64) -> bool) {
         let result = client.with_timeout(client.kv().put(request)).await;
         let error = result.as_ref().err().and_then(error_of);
         let has_failed = matches!(error, Some(ApiError::NoLeader | ApiError::LeaderChanged));
-        cluster.report.require(!has_failed, "transfer-fails-nothing", || format!("{error:?}"));
+        cluster.report.require(!has_failed, Rule::TransferFailsNothing, || format!("{error:?}"));
         // After a write, the member knows the current leader.
         if result.is_ok()
             && client.status().await.is_ok_and(|it| it.leader != 0 && is_wanted(it.leader))

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use super::{let_members_meet, replace};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
 use crate::faults;
+use crate::rules::Rule;
 use crate::server::Server;
 
 /// Runs a copy of the first of `servers`, and stops it again. No write may be lost.
@@ -99,7 +100,10 @@ async fn move_and_return(cluster: &Cluster, original: &Rc<Server>) {
             sleep(RETRY_DELAY).await;
         }
     };
-    cluster.report.within(LIVENESS_BOUND, "service-resumes", "a moved member serves", serves).await;
+    cluster
+        .report
+        .within(LIVENESS_BOUND, Rule::ServiceResumes, "a moved member serves", serves)
+        .await;
     move_data(spare, original).await;
 }
 

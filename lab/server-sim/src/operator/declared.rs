@@ -23,6 +23,7 @@ use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT};
 use crate::coverage::Event;
 use crate::faults;
 use crate::plan::Operation;
+use crate::rules::Rule;
 use crate::server::{Server, Signal};
 
 /// The maximum duration of a shutdown that has no reason to be deferred for long.
@@ -116,7 +117,7 @@ impl DeclaredOperator {
         replaceable.extend(indexes.into_iter().filter_map(|index| servers.get(index).cloned()));
         for (name, id) in self.ids.replace(ids.clone()) {
             let may_change = replaceable.iter().any(|server| server.name() == name);
-            report.require(may_change || ids.get(&name) == Some(&id), "member-kept", || {
+            report.require(may_change || ids.get(&name) == Some(&id), Rule::MemberKept, || {
                 format!("{name} has been replaced, although it has all its data")
             });
         }
@@ -136,7 +137,7 @@ impl DeclaredOperator {
         };
         let what = "the members match the declaration";
         let listed = self.cluster.retry(list);
-        self.cluster.report.within(2 * LIVENESS_BOUND, "declaration-holds", what, listed).await
+        self.cluster.report.within(2 * LIVENESS_BOUND, Rule::DeclarationHolds, what, listed).await
     }
 
     /// Waits until each of `servers` has become a new member.
@@ -237,7 +238,7 @@ impl DeclaredOperator {
         let_members_meet(cluster).await;
         let returns = async {
             sleep(OBSERVATION_TIME).await;
-            cluster.report.require(up[0].is_terminating.get(), "quorum-kept", || {
+            cluster.report.require(up[0].is_terminating.get(), Rule::QuorumKept, || {
                 format!("{} has stopped, although the quorum needs it", up[0].name())
             });
             start(cluster, down).await;
@@ -359,7 +360,10 @@ impl DeclaredOperator {
 
     async fn terminate_promptly(&self, servers: &[Rc<Server>]) {
         let what = "SIGTERM ends a server";
-        self.cluster.report.within(SHUTDOWN_BOUND, "member-stops", what, terminate(servers)).await;
+        self.cluster
+            .report
+            .within(SHUTDOWN_BOUND, Rule::MemberStops, what, terminate(servers))
+            .await;
     }
 
     async fn kill(&self, servers: &[Rc<Server>]) {

@@ -17,6 +17,7 @@ use super::{
 use crate::cluster::{LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
 use crate::coverage::Event;
 use crate::plan::{Disaster, Feature};
+use crate::rules::Rule;
 use crate::server::{DATA_DIR, Server};
 
 const ORIGINAL: &str = "original";
@@ -181,7 +182,7 @@ impl RecoveryOperator {
         for (at, first) in serving.iter().enumerate() {
             for second in serving[..at].iter().filter(|it| cluster.firewall.is_open(first, it)) {
                 let what = format!("{} and {} each go on alone", first.name(), second.name());
-                cluster.report.fail("one-cluster", what);
+                cluster.report.fail(Rule::OneCluster, what);
             }
         }
 
@@ -197,7 +198,7 @@ impl RecoveryOperator {
             }
         };
         let what = "a start without --force-new-cluster";
-        cluster.report.within(LIVENESS_BOUND, "advice-works", what, started).await;
+        cluster.report.within(LIVENESS_BOUND, Rule::AdviceWorks, what, started).await;
         self.force(&servers[0]).await;
         self.grow(servers).await;
     }

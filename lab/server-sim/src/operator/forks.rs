@@ -14,6 +14,7 @@ use crate::cluster::{LIVENESS_BOUND, RETRY_DELAY};
 use crate::coverage::Event;
 use crate::faults;
 use crate::plan::Feature;
+use crate::rules::Rule;
 use crate::server::Server;
 
 /// The parts that the servers play in a fork.
@@ -77,7 +78,7 @@ impl RecoveryOperator {
         let is_removed = serves && cluster.percent(20);
         if is_removed {
             let removal = remove(cluster, &intact[0]);
-            cluster.report.within(LIVENESS_BOUND, "advice-works", "a removal", removal).await;
+            cluster.report.within(LIVENESS_BOUND, Rule::AdviceWorks, "a removal", removal).await;
         }
 
         for server in &majority {
@@ -150,7 +151,7 @@ impl RecoveryOperator {
                 && self.history_at(&leader).await.flatten().is_some_and(|name| name == "second")
             {
                 let what = format!("{} serves another log than {}", intact.name(), leader.name());
-                cluster.report.fail("read-matches-leader", what);
+                cluster.report.fail(Rule::ReadMatchesLeader, what);
             }
             sleep(RETRY_DELAY).await;
         }
@@ -163,7 +164,7 @@ impl RecoveryOperator {
         }
         let is_split = histories.windows(2).any(|pair| pair[0] != pair[1]);
         let what = || format!("one cluster serves {histories:?}");
-        self.cluster.report.require(!is_split, "one-cluster", what);
+        self.cluster.report.require(!is_split, Rule::OneCluster, what);
     }
 
     /// Continues with either log. `marker` is a key that only the log of `intact` had.
@@ -181,7 +182,7 @@ impl RecoveryOperator {
         sleep(3 * OBSERVATION_TIME).await;
         if cluster.serves(intact).await {
             let is_kept = !had_marker || self.kept.member_has(intact, marker);
-            cluster.report.require(is_kept, "recovery-keeps-writes", || {
+            cluster.report.require(is_kept, Rule::RecoveryKeepsWrites, || {
                 format!("the recovered cluster lacks {marker}, which {} had", intact.name())
             });
         } else {

@@ -16,6 +16,7 @@ use tenure_workload::Client;
 
 use super::let_members_meet;
 use crate::cluster::{Cluster, LIVENESS_BOUND, put};
+use crate::rules::Rule;
 use crate::server::{DATA_DIR, Server};
 
 /// The writes whose copies are traced through a disaster.
@@ -44,7 +45,7 @@ impl KeptData {
         let write = cluster.retry(async |client: Client| {
             client.with_timeout(client.kv().put(put(&key, ""))).await.ok()
         });
-        cluster.report.within(LIVENESS_BOUND, "service-resumes", "a write", write).await;
+        cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a write", write).await;
         let_members_meet(cluster).await;
         let running = cluster.servers.iter().filter(|it| it.is_started() && it.is_healthy.get());
         let holders = running.map(|it| (it.clone(), it.directory_replacements.get())).collect();
@@ -60,7 +61,7 @@ impl KeptData {
             };
             if let Some((holder, _)) = holders.iter().find(is_untouched) {
                 let is_kept = servers.iter().any(|server| self.has_any_copy(server, key));
-                report.require(is_kept, "committed-data-kept", || {
+                report.require(is_kept, Rule::CommittedDataKept, || {
                     format!("{} had committed {key}, which is now on no disk", holder.name())
                 });
             }

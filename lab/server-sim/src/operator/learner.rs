@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::{add, let_members_meet, retire};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of};
+use crate::rules::Rule;
 use crate::server::{PEER_PORT, Server, url};
 
 /// Replaces a member by a learner, runs `faults`, and then promotes the learner.
@@ -21,14 +22,14 @@ pub(crate) async fn with_learner(cluster: &Cluster, faults: impl Future<Output =
         // This finds the member announced already, and starts it.
         add(cluster, server).await;
     };
-    cluster.report.within(LIVENESS_BOUND, "advice-works", "a learner is added", replace).await;
+    cluster.report.within(LIVENESS_BOUND, Rule::AdviceWorks, "a learner is added", replace).await;
     faults.await;
     let promote = async {
         while !cluster.serves(server).await || promote_itself(cluster, server).await.is_none() {
             sleep(RETRY_DELAY).await;
         }
     };
-    cluster.report.within(LIVENESS_BOUND, "service-resumes", "a learner serves", promote).await;
+    cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a learner serves", promote).await;
 }
 
 async fn announce_learner(client: &Client, server: &Server) -> Option<()> {

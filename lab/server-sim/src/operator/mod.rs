@@ -35,6 +35,7 @@ use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, error_of};
 use crate::coverage::Event;
 use crate::faults;
 use crate::plan::Feature;
+use crate::rules::Rule;
 use crate::server::{PEER_PORT, Server, url};
 
 /// A wait that gives the supervisors of a declared cluster enough rounds to make a wrong decision.
@@ -121,7 +122,7 @@ async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
             }
         };
         let what = format!("{} is rejected", server.name());
-        cluster.report.within(LIVENESS_BOUND, "unfit-member-stops", &what, rejected).await;
+        cluster.report.within(LIVENESS_BOUND, Rule::UnfitMemberStops, &what, rejected).await;
     }
     cluster.pause(3000).await;
 }
@@ -136,7 +137,7 @@ async fn await_new_members(cluster: &Cluster, servers: &[Rc<Server>]) {
             }
         };
         let what = format!("{} is replaced", server.name());
-        cluster.report.within(LIVENESS_BOUND, "unfit-member-stops", &what, replaced).await;
+        cluster.report.within(LIVENESS_BOUND, Rule::UnfitMemberStops, &what, replaced).await;
         server.is_healthy.set(true);
     }
 }
@@ -215,7 +216,10 @@ async fn replace(cluster: &Cluster, servers: &[Rc<Server>]) {
             add(cluster, server).await;
         }
     };
-    cluster.report.within(2 * LIVENESS_BOUND, "advice-works", "members are replaced", steps).await;
+    cluster
+        .report
+        .within(2 * LIVENESS_BOUND, Rule::AdviceWorks, "members are replaced", steps)
+        .await;
 }
 
 /// Forces a new cluster from `survivor` by following the advice in the server's error message:
@@ -246,7 +250,10 @@ async fn add_all(cluster: &Cluster, servers: &[Rc<Server>]) {
     let steps = async {
         for server in servers {
             let added = add(cluster, server);
-            cluster.report.within(LIVENESS_BOUND, "advice-works", "a member is added", added).await;
+            cluster
+                .report
+                .within(LIVENESS_BOUND, Rule::AdviceWorks, "a member is added", added)
+                .await;
         }
     };
     despite_faults(cluster, steps).await;

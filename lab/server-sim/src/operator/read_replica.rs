@@ -17,9 +17,9 @@ use super::{add, let_members_meet, retire};
 use crate::clients::scrape;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of};
 use crate::faults;
+use crate::rules::Rule;
 use crate::server::{MEMORY_BYTES, PEER_PORT, Server, url};
 
-const CHECKER: &str = "read-replica";
 /// The memory limit of the replica, which is below any that a voter has.
 const SMALL_BYTES: u64 = 15 << 20;
 
@@ -35,7 +35,7 @@ pub(crate) async fn run_read_replica(cluster: &Cluster) {
     await_service(cluster, server).await;
     cluster
         .report
-        .within(LIVENESS_BOUND, CHECKER, "a promotion is refused", async {
+        .within(LIVENESS_BOUND, Rule::ReadReplica, "a promotion is refused", async {
             while try_promotion(cluster, server).await.is_none() {
                 sleep(RETRY_DELAY).await;
             }
@@ -51,7 +51,7 @@ pub(crate) async fn run_read_replica(cluster: &Cluster) {
             add(cluster, server).await;
         }
     };
-    cluster.report.within(LIVENESS_BOUND, "advice-works", "a replica is removed", restore).await;
+    cluster.report.within(LIVENESS_BOUND, Rule::AdviceWorks, "a replica is removed", restore).await;
 }
 
 /// Replaces the member on `server`, if there is one, by a read replica, and waits until it serves.
@@ -64,7 +64,7 @@ pub(super) async fn make_read_replica(cluster: &Cluster, server: &Rc<Server>) {
         // This finds the member announced already, and starts it.
         add(cluster, server).await;
     };
-    cluster.report.within(LIVENESS_BOUND, "advice-works", "a replica is added", replace).await;
+    cluster.report.within(LIVENESS_BOUND, Rule::AdviceWorks, "a replica is added", replace).await;
     await_service(cluster, server).await;
 }
 
@@ -84,14 +84,16 @@ async fn await_service(cluster: &Cluster, server: &Server) {
             sleep(RETRY_DELAY).await;
         }
     };
-    cluster.report.within(LIVENESS_BOUND, "service-resumes", "a replica serves", wait).await;
+    cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a replica serves", wait).await;
 }
 
 /// Requests the replica's promotion, as a tool for etcd would. Returns `Some` if that is refused.
 async fn try_promotion(cluster: &Cluster, server: &Server) -> Option<()> {
     let client = cluster.dialer.root(server.index, TIMEOUT).await?;
     let status = client.status().await.ok()?;
-    cluster.report.require(status.is_learner, CHECKER, || format!("{} votes", server.name()));
+    cluster
+        .report
+        .require(status.is_learner, Rule::ReadReplica, || format!("{} votes", server.name()));
     let request = MemberPromoteRequest { id: status.header?.member_id };
     let result =
         client.with_timeout(ClusterClient::new(client.grpc()).member_promote(request)).await;
@@ -102,7 +104,7 @@ async fn check_budget(cluster: &Cluster, replica: &Server) {
     for voter in cluster.servers.iter().filter(|it| it.index != replica.index) {
         let samples = scrape(cluster, voter.index).await.unwrap_or_default();
         let limit = samples.get("tenure_index_limit_bytes").map(|&bytes| bytes as u64);
-        cluster.report.require(limit != Some(SMALL_BYTES / 3 * 2), CHECKER, || {
+        cluster.report.require(limit != Some(SMALL_BYTES / 3 * 2), Rule::ReadReplica, || {
             format!("{} is limited by the memory of {}", voter.name(), replica.name())
         });
     }

@@ -24,6 +24,7 @@ use super::{OBSERVATION_TIME, add_all, declaration, despite_faults, force, start
 use crate::backup::Backup;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, get, put};
 use crate::plan::Feature;
+use crate::rules::Rule;
 use crate::server::{Server, Signal};
 
 const KEY: &str = "history";
@@ -121,7 +122,7 @@ impl RecoveryOperator {
             let holds = may_have_changed || expected.is_none() || found.as_deref() == expected;
             let what =
                 || format!("{} serves the history {found:?}, not {expected:?}", server.name());
-            self.cluster.report.require(holds, "history-kept", what);
+            self.cluster.report.require(holds, Rule::HistoryKept, what);
         }
     }
 
@@ -143,7 +144,7 @@ impl RecoveryOperator {
         let what =
             || format!("{} shows the revision and term {shown:?} after {floor:?}", server.name());
         let holds = !is_judged || shown.0 > floor.0 && shown.1 > floor.1;
-        self.cluster.report.require(holds, "numbers-never-repeat", what);
+        self.cluster.report.require(holds, Rule::NumbersNeverRepeat, what);
         Some(response.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
 
@@ -172,7 +173,7 @@ impl RecoveryOperator {
         let write = cluster.retry(async |client: Client| {
             client.with_timeout(client.kv().put(put(KEY, name))).await.ok()
         });
-        cluster.report.within(LIVENESS_BOUND, "service-resumes", "a write", write).await;
+        cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a write", write).await;
     }
 
     /// Writes a snapshot file from a copy of a server's data directory.

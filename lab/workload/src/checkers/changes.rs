@@ -17,7 +17,7 @@ use std::ops::Bound::{Excluded, Included};
 use super::Violation;
 use crate::history::{ClientResponse, KeyState, Operation, Outcome};
 
-const CHECKER: &str = "each revision is one change";
+pub(super) const CHECKER: &str = "one-change-per-revision";
 
 /// A key of the workload: the number of its group of three keys, and its index within that group.
 type Key = (u32, u8);

@@ -23,14 +23,22 @@ impl Violation {
     }
 }
 
+/// A function that checks a history against one rule.
+pub type HistoryChecker = fn(&[Operation]) -> Result<(), Violation>;
+
+/// The checkers that [`verdict_of`] runs, with their names.
+pub const HISTORY_CHECKERS: [(&str, HistoryChecker); 3] = [
+    (order::CHECKER, order::verdict_of),
+    (changes::CHECKER, changes::verdict_of),
+    (sequential::CHECKER, sequential::verdict_of),
+];
+
 /// Runs all checkers on a history, and returns the first violation as the error.
 ///
 /// `operations` must be ordered by id. Keys are checked in groups of three, so if it includes one
 /// operation on a group, it must include all of them.
 pub fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
-    order::verdict_of(operations)?;
-    changes::verdict_of(operations)?;
-    sequential::verdict_of(operations)
+    HISTORY_CHECKERS.iter().try_for_each(|(_, check)| check(operations))
 }
 
 #[cfg(test)]

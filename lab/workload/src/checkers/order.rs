@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::Violation;
 use crate::history::Operation;
 
-const CHECKER: &str = "revisions follow real time";
+pub(super) const CHECKER: &str = "revisions-follow-real-time";
 
 pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
     // A connection carries one operation at a time, so the order of ids is the order of execution.

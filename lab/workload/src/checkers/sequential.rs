@@ -14,7 +14,7 @@ use crate::history::{
     ClientResponse, GroupRequest, Guard, KEYS, KeyState, Operation, Outcome, Seen,
 };
 
-const CHECKER: &str = "linearizability";
+pub(super) const CHECKER: &str = "linearizability";
 /// The maximum number of steps that the linearizability search may take. It is many times what a
 /// correct history needs.
 const MAX_STEPS: u64 = 20_000_000;

@@ -97,8 +97,8 @@ impl HistoryBuilder {
     }
 }
 
-const ORDER: &str = "revisions follow real time";
-const CHANGES: &str = "each revision is one change";
+const ORDER: &str = "revisions-follow-real-time";
+const CHANGES: &str = "one-change-per-revision";
 const LINEAR: &str = "linearizability";
 
 #[test]

@@ -10,9 +10,8 @@ use crate::cluster::{RETRY_DELAY, TIMEOUT};
 use crate::faults;
 use crate::operator::{OBSERVATION_TIME, declaration, partition, start};
 use crate::platform::StaleCopy;
+use crate::rules::Rule;
 use crate::server::Server;
-
-const CHECKER: &str = "declaration-needs-quorum";
 
 impl DeclaredOperator {
     /// Some members declare only themselves, as before a scale-up, and one of them becomes leader.
@@ -98,7 +97,10 @@ impl DeclaredOperator {
                 }
             };
             let what = format!("{} serves despite another's declaration", server.name());
-            cluster.report.within(3 * OBSERVATION_TIME, CHECKER, &what, wait).await;
+            cluster
+                .report
+                .within(3 * OBSERVATION_TIME, Rule::DeclarationNeedsQuorum, &what, wait)
+                .await;
         }
     }
 }
