@@ -33,7 +33,13 @@ pub(crate) async fn check(server: Rc<Server>, report: Report) {
             let line: Value = serde_json::from_str(text).unwrap_or_default();
             let is_complete = ["time", "member", "call", "result"].map(|it| line[it].is_string());
             report.require(is_complete == [true; 4], Rule::AuditLineIsJson, || text.to_owned());
-            if !is_replaced && ENDINGS.iter().any(|&call| line["call"] == call) {
+            if !ENDINGS.iter().any(|&call| line["call"] == call) {
+                continue;
+            }
+            if is_replaced {
+                report
+                    .skip(Rule::EndingLoggedOnce, "the line may be from either of two directories");
+            } else {
                 let id = ["lease", "session", "revision", "writes"].map(|it| line[it].to_string());
                 report.require(endings.insert(id), Rule::EndingLoggedOnce, || text.to_owned());
             }

@@ -59,6 +59,8 @@ struct Stored {
 #[derive(Debug)]
 struct State {
     objects: BTreeMap<String, Stored>,
+    /// The objects that [`FaultyBucket::delete_some`] has deleted.
+    lost: BTreeMap<String, Stored>,
     health: Health,
     random: Random,
     /// The time of each server's last upload.
@@ -77,6 +79,7 @@ impl FaultyBucket {
     pub(crate) fn new(random: Random) -> FaultyBucket {
         let state = State {
             objects: BTreeMap::new(),
+            lost: BTreeMap::new(),
             health: Health::Good,
             random,
             uploads: BTreeMap::new(),
@@ -121,6 +124,17 @@ impl FaultyBucket {
         copy
     }
 
+    /// Like [`FaultyBucket::frozen`], but with the objects that the bucket has lost.
+    pub(crate) fn frozen_with_lost(&self) -> FaultyBucket {
+        let copy = self.frozen();
+        let listed_from = Instant::now();
+        for (name, stored) in self.state().lost.clone() {
+            let stored = Stored { exists_from: listed_from, listed_from, ..stored };
+            copy.state().objects.entry(name).or_insert(stored);
+        }
+        copy
+    }
+
     fn names(&self) -> Vec<String> {
         self.state().objects.keys().cloned().collect()
     }
@@ -139,7 +153,8 @@ impl FaultyBucket {
     pub(crate) fn delete_some(&self, percent: u64) {
         tracing::info!("bucket: loses {percent} % of its objects");
         let mut random = self.random();
-        self.state().objects.retain(|_, _| !random.percent(percent));
+        let State { objects, lost, .. } = &mut *self.state();
+        lost.extend(objects.extract_if(.., |_, _| random.percent(percent)));
     }
 
     /// Damages a random object: deletes it, truncates it, flips one bit, or replaces its content

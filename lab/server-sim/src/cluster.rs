@@ -318,6 +318,8 @@ impl Cluster {
                         serves,
                     )
                     .await;
+                self.report.pass(Rule::HealthyMemberRuns);
+                self.report.pass(Rule::MemberRuns);
             }
             sleep(RETRY_DELAY).await;
         }

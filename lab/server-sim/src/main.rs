@@ -122,7 +122,7 @@ fn main() -> ExitCode {
 fn empty_table(only_rule: Option<Rule>) -> Table {
     let rules = Rule::ALL.iter().filter(|&&rule| only_rule.is_none_or(|only| only == rule));
     let exempt = rules.clone().filter(|rule| rule.is_exempt()).map(|rule| rule.name());
-    Table::new(rules.map(|rule| rule.name()), &Vec::from_iter(exempt))
+    Table::new(rules.map(|rule| rule.name()), &exempt.collect::<Vec<_>>())
 }
 
 /// Plays the next seeds whose plans have a pair that `coverage` lacks, and prints the pairs that

@@ -22,6 +22,8 @@ pub(crate) struct ControlPlane {
     /// The indexes of the servers whose members the cluster has had a reason to replace, since it
     /// last matched its declaration.
     pub(crate) replaceable: RefCell<BTreeSet<usize>>,
+    /// The indexes of the servers that the operator has started, and not stopped.
+    pub(crate) started: RefCell<BTreeSet<usize>>,
     /// Whether half of the reads of the declaration fail.
     pub(crate) is_flaky: Cell<bool>,
     /// Whether a recovery or a resize may have removed the last member with the old release.

@@ -78,8 +78,8 @@ impl Report {
         self.require_unless(None, holds, rule, what);
     }
 
-    /// Like [`Report::require`], but with an `excuse` an apparent violation is a skipped check. So a
-    /// fault that hides behind the excuse raises the share of the rule's skipped runs.
+    /// Like [`Report::require`], but with an `excuse` an apparent violation is a skipped check. So
+    /// a fault that hides behind the excuse raises the share of the rule's skipped runs.
     pub(crate) fn require_unless(
         &self,
         excuse: Option<&'static str>,

@@ -101,6 +101,8 @@ pub(crate) struct Server {
     pub(crate) directory_replacements: Cell<u32>,
     /// The member in the data directory that the operator has last given the server.
     pub(crate) given_member: Cell<Option<NodeId>>,
+    /// The member that was in the data directory when the operator last started the server.
+    pub(crate) started_member: Cell<Option<NodeId>>,
     /// Whether the server has exited because the cluster refused it. Later starts on the same data
     /// directory must then fail too, except with `--force-new-cluster`.
     is_refused_permanently: Cell<bool>,
@@ -143,6 +145,7 @@ impl Server {
             was_rejected: false.into(),
             directory_replacements: 0.into(),
             given_member: None.into(),
+            started_member: None.into(),
             is_refused_permanently: false.into(),
             supervisor: None.into(),
             is_terminating: false.into(),
@@ -161,6 +164,8 @@ impl Server {
     /// Starts the server under a supervisor, which restarts it until it is [stopped](Self::stop).
     pub(crate) fn start(self: &Rc<Self>) {
         self.supervisor.borrow_mut().get_or_insert_with(|| {
+            self.started_member.set(self.member_id());
+            self.control_plane.started.borrow_mut().insert(self.index);
             let (interrupt, interrupts) = mpsc::unbounded_channel();
             (spawn_local(self.clone().supervise(interrupts)), interrupt)
         });
@@ -194,6 +199,7 @@ impl Server {
     /// Ends the process with `signal`. The process is not restarted.
     pub(crate) async fn stop_with(&self, signal: Signal) {
         let Some((task, interrupt)) = self.supervisor.take() else { return };
+        self.control_plane.started.borrow_mut().remove(&self.index);
         let _ = interrupt.send((signal, None));
         // A panic is reported where it happens.
         let _ = task.await;
@@ -276,11 +282,14 @@ impl Server {
         let (result, downtime) = tokio::select! {
             biased;
             result = &mut process => {
-                self.report.require(result.is_err(), Rule::MemberRuns, || {
-                    format!("{} exits without an error", self.name())
-                });
+                if result.is_ok() {
+                    let what = format!("{} exits without an error", self.name());
+                    self.report.fail(Rule::MemberRuns, what);
+                }
                 let has_started = !matches!(result, Err(ServeError::Start(_)));
-                self.report.require(!(must_fail && has_started), Rule::RefusalPersists, starts_again);
+                if must_fail {
+                    self.report.require(!has_started, Rule::RefusalPersists, starts_again);
+                }
                 (result, Some(Duration::from_millis(self.random.borrow_mut().between(100, 1500))))
             }
             () = sleep(refusal_delay), if must_fail => {
@@ -347,7 +356,19 @@ impl Server {
         self.is_terminating.set(true);
         let result = timeout(GRACE_PERIOD, process).await;
         self.is_terminating.set(false);
+        if result.is_ok() || self.is_needed_by_quorum() {
+            self.report.pass(Rule::MemberStops);
+        } else {
+            self.report.skip(Rule::MemberStops, "faults may make the quorum need the member");
+        }
         result.unwrap_or(Ok(()))
+    }
+
+    /// Whether some other members are started, but too few for a quorum.
+    fn is_needed_by_quorum(&self) -> bool {
+        let started = self.control_plane.started.borrow();
+        let others = started.range(..self.plan.members).filter(|&&index| index != self.index);
+        (1..=self.plan.members / 2).contains(&others.count())
     }
 
     fn check_exit(&self, error: &ServeError, has_disk_fault: bool) {
@@ -372,12 +393,18 @@ impl Server {
             // A recovery or a resize during an upgrade can leave only new members, which raise the
             // feature level. The advice works: this server's next start has the new release.
             _ if self.control_plane.may_raise_level_early.get()
-                && what().contains("a newer version") => {}
+                && what().contains("a newer version") =>
+            {
+                self.report.skip(Rule::MemberRuns, "the feature level may have risen early");
+            }
             // After a split, the states may be compared before the logs are.
-            _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {}
+            _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {
+                self.report.skip(Rule::MemberRuns, "the states may differ after a split");
+            }
             // The server could not reach the cluster, or reached only members that list another
             // member at its address. Those members may be out of date, so this is no violation.
             Start(StartError::Join(why)) => {
+                self.report.skip(Rule::MemberRuns, "a joining server may have had no peer to ask");
                 self.was_rejected.update(|was| {
                     was || !self.is_healthy.get() && why.contains("already been bootstrapped")
                 });

@@ -6,6 +6,7 @@
 //! identifies the state's position in that tree.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -35,9 +36,17 @@ pub(super) type Head = Option<usize>;
 #[derive(Clone, Debug)]
 pub(super) struct Write {
     parent: Head,
+    change: Change,
     pub(super) sent_at: Timestamp,
     /// The response, or `None` if the write was not executed or its outcome is unknown.
     pub(super) result: Option<Rc<Acknowledged>>,
+}
+
+/// The key that a write changes besides the head, and its new value; `None` deletes the key.
+#[derive(Clone, Debug)]
+struct Change {
+    key: String,
+    value: Option<String>,
 }
 
 /// The response to a successful write, and the time at which it arrived.
@@ -70,6 +79,16 @@ impl History {
     /// so a lower number may be on another branch.
     pub(super) fn contains(&self, head: Head, earlier: Head) -> bool {
         earlier.is_none_or(|earlier| self.ancestors(head).any(|number| number == earlier))
+    }
+
+    /// Returns the test keys and their values after the write `head`, even if it had no response.
+    pub(super) fn values_after(&self, head: usize) -> Vec<(Bytes, Bytes)> {
+        let mut latest = BTreeMap::from([(HEAD.to_owned(), Some(head.to_string()))]);
+        for number in self.ancestors(Some(head)) {
+            let Change { key, value } = self.get(number).change;
+            latest.entry(key).or_insert(value);
+        }
+        latest.into_iter().filter_map(|(key, value)| Some((key.into(), value?.into()))).collect()
     }
 
     /// Returns the number of the last write whose response arrived before `time`.
@@ -106,8 +125,10 @@ impl History {
     /// request failed.
     async fn write(&self, cluster: &Cluster, client: &Client, head: &mut Head) -> Option<bool> {
         let number = self.0.borrow().len();
-        self.0.borrow_mut().push(Write { parent: *head, sent_at: cluster.now(), result: None });
-        let request = transaction(cluster, *head, number);
+        let change = draw_change(cluster, number);
+        let request = transaction(*head, number, change.clone());
+        let write = Write { parent: *head, change, sent_at: cluster.now(), result: None };
+        self.0.borrow_mut().push(write);
         let mut response = client.with_timeout(client.kv().txn(request)).await.ok()?;
         let Response::ResponseRange(range) = response.responses.pop()?.response? else {
             return None;
@@ -124,8 +145,14 @@ impl History {
     }
 }
 
-fn transaction(cluster: &Cluster, parent: Head, number: usize) -> TxnRequest {
+fn draw_change(cluster: &Cluster, number: usize) -> Change {
     let mut random = cluster.split_random();
+    let key = format!("{DIRECTORY}/{}", random.below(6));
+    let width = random.pick(&[20, 20, 900]);
+    Change { key, value: random.percent(85).then(|| format!("{number:<width$}")) }
+}
+
+fn transaction(parent: Head, number: usize, Change { key, value }: Change) -> TxnRequest {
     let (target, expected) = match parent {
         Some(parent) => (CompareTarget::Value, TargetUnion::Value(parent.to_string().into())),
         None => (CompareTarget::Version, TargetUnion::Version(0)),
@@ -137,15 +164,12 @@ fn transaction(cluster: &Cluster, parent: Head, number: usize) -> TxnRequest {
         target_union: Some(expected),
         ..Compare::default()
     };
-    let key = format!("{DIRECTORY}/{}", random.below(6));
-    let width = random.pick(&[20, 20, 900]);
-    let change = if random.percent(15) {
-        Request::RequestDeleteRange(DeleteRangeRequest {
+    let change = match value {
+        Some(value) => Request::RequestPut(put(&key, &value)),
+        None => Request::RequestDeleteRange(DeleteRangeRequest {
             key: key.into(),
             ..DeleteRangeRequest::default()
-        })
-    } else {
-        Request::RequestPut(put(&key, &format!("{number:<width$}")))
+        }),
     };
     let advance = Request::RequestPut(put(HEAD, &number.to_string()));
     let read = Request::RequestRange(list(DIRECTORY));

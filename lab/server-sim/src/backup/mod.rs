@@ -8,6 +8,7 @@ mod restores;
 mod view;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,7 +24,11 @@ use crate::bucket::{FaultyBucket, OTHER_KEY, SAVED_KEY};
 use crate::clients::scrape;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
 use crate::coverage::Event;
-use crate::plan::{Bootstrap, Fault, Feature};
+use crate::plan::Feature::{
+    BucketFlaky, BucketTearing, DeletedObjects, DifferingBucket, DifferingKey, ShortLogHold,
+    WrongClocks,
+};
+use crate::plan::{Bootstrap, Fault, Feature, Step};
 use crate::rules::Rule;
 
 /// The shorter backup retention that one member gets in runs with `Feature::DifferingRetention`.
@@ -50,7 +55,7 @@ impl Backup {
         settings.base_interval = Duration::from_secs(random.pick(&[5, 20, 100]));
         settings.min_log_bytes = random.pick(&[1, 1 << 20]);
         settings.object_bytes = random.pick(&[1024, 4000, 1 << 20]);
-        let max_log_bytes = if cluster.uses(Feature::ShortLogHold) { 2000 } else { 1 << 30 };
+        let max_log_bytes = if cluster.uses(ShortLogHold) { 2000 } else { 1 << 30 };
         let odd_member = cluster.any_member();
 
         for server in cluster.servers.iter().chain([&cluster.spare, &cluster.neighbour]) {
@@ -60,11 +65,11 @@ impl Backup {
                 settings.retention = SHORT_RETENTION;
             }
             let mut keys = vec![SAVED_KEY];
-            if differs(Feature::DifferingKey) {
+            if differs(DifferingKey) {
                 keys.insert(0, OTHER_KEY);
                 keys.truncate(random.pick(&[1, 2]));
             }
-            let bucket = if differs(Feature::DifferingBucket) {
+            let bucket = if differs(DifferingBucket) {
                 FaultyBucket::new(random.split())
             } else {
                 cluster.bucket.clone()
@@ -101,6 +106,12 @@ impl Backup {
         View::new(&self.cluster, self.cluster.bucket.frozen()).await
     }
 
+    /// Returns a view that also has the objects that the bucket has lost. What it lacks is the
+    /// members' fault.
+    async fn view_with_lost(&self) -> View<'_> {
+        View::new(&self.cluster, self.cluster.bucket.frozen_with_lost()).await
+    }
+
     fn has_any(&self, features: &[Feature]) -> bool {
         features.iter().any(|&feature| self.cluster.has_occurred(Event::Feature(feature)))
     }
@@ -108,20 +119,28 @@ impl Backup {
     /// Whether one member uploads to a different bucket or with a different key, so that the
     /// operator cannot find or read its objects.
     fn is_misconfigured(&self) -> bool {
-        self.has_any(&[Feature::DifferingKey, Feature::DifferingBucket])
+        self.has_any(&[DifferingKey, DifferingBucket])
+    }
+
+    /// Returns the first of `features` that has taken effect, as the reason for a skipped check.
+    fn excuse(&self, features: &[Feature]) -> Option<&'static str> {
+        let feature = features.iter().find(|&&feature| self.has_any(&[feature]))?;
+        Some(match feature {
+            WrongClocks => "wall clocks were wrong",
+            DeletedObjects => "objects were deleted",
+            DifferingKey => "a member has another key",
+            DifferingBucket => "a member has another bucket",
+            ShortLogHold => "the log may have exceeded its limit",
+            _ => "the bucket was unreliable",
+        })
     }
 
     /// Checks that a random member's metric `tenure_backup_restorable_timestamp_seconds` is not
     /// later than the newest restorable state in the bucket.
     async fn check_status(&self) {
         let metrics = scrape(&self.cluster, self.cluster.any_member()).await.unwrap_or_default();
-        let Some(&claimed_s) = metrics.get("tenure_backup_restorable_timestamp_seconds") else {
-            return;
-        };
-        if self.is_misconfigured() || self.has_any(&[Feature::WrongClocks, Feature::DeletedObjects])
-        {
-            return;
-        }
+        let claim = metrics.get("tenure_backup_restorable_timestamp_seconds");
+        let Some(&claimed_s) = claim.filter(|&&seconds| seconds > 0.0) else { return };
         let newest_us =
             self.view().await.ranges().map(|range| range.last.time.0).max().unwrap_or(0);
         let claimed = Timestamp((claimed_s as u64 * 1_000_000).saturating_sub(self.skew_us()));
@@ -129,7 +148,8 @@ impl Backup {
         // backup may end, which can be too early by the length of an election.
         let is_honest =
             claimed.0 <= newest_us || self.skew_us() > 0 && self.has_writes_until(claimed).await;
-        self.cluster.report.require(is_honest, Rule::StatusIsHonest, || {
+        let excuse = self.excuse(&[DifferingKey, DifferingBucket, WrongClocks, DeletedObjects]);
+        self.cluster.report.require_unless(excuse, is_honest, Rule::StatusIsHonest, || {
             format!("a server reports {claimed_s} s, and the backup ends at {newest_us} µs")
         });
     }
@@ -156,11 +176,12 @@ impl Backup {
         let deadline = Instant::now() + 2 * LIVENESS_BOUND;
         while Instant::now() < deadline {
             sleep(10 * RETRY_DELAY).await;
-            if self.find(write).await.is_some() {
-                return true;
-            }
-            if self.is_misconfigured() && self.is_raised("tenure_backup_problem").await {
-                return false;
+            let is_restorable = self.find(write).await.is_some();
+            if is_restorable
+                || self.is_misconfigured() && self.is_raised("tenure_backup_problem").await
+            {
+                self.cluster.report.pass(Rule::RestorableOrAlert);
+                return is_restorable;
             }
         }
         let what = format!("write {write} cannot be restored with the saved key");
@@ -205,14 +226,14 @@ impl Backup {
     pub(crate) async fn stop_cleanly(&self) -> Option<Restored> {
         let cluster = &self.cluster;
         let _turn = cluster.bucket_turn.lock().await;
-        let is_healthy = self.catch_up().await && !self.is_misconfigured();
+        self.catch_up().await;
         let write = self.history.write_once(cluster).await;
         for server in cluster.shuffled() {
             server.terminate().await;
         }
         let restored = self.find(write).await;
-        let may_be_lost = !is_healthy || self.has_any(&[Feature::ShortLogHold]);
-        cluster.report.require(restored.is_some() || may_be_lost, Rule::CleanStopUploads, || {
+        let excuse = self.excuse(&[DifferingKey, DifferingBucket, ShortLogHold]);
+        cluster.report.require_unless(excuse, restored.is_some(), Rule::CleanStopUploads, || {
             format!("write {write} was acknowledged before SIGTERM, and cannot be restored")
         });
         restored
@@ -241,22 +262,43 @@ impl Backup {
 
     /// Runs the final checks, after all faults have ended.
     pub(crate) async fn finish(&self) {
-        if self.catch_up().await && !self.is_misconfigured() && self.view().await.has_any_gap() {
-            self.check_gap_is_reported().await;
+        let is_restorable = self.catch_up().await;
+        if self.view().await.has_any_gap() {
+            match self.excuse(&[DifferingKey, DifferingBucket]) {
+                Some(reason) => self.cluster.report.skip(Rule::StatusIsHonest, reason),
+                None if is_restorable => self.check_gap_is_reported().await,
+                // `catch_up` has reported the violation.
+                None => {}
+            }
         }
         self.check_restores().await;
-        let plan = &self.cluster.plan;
-        // Without any of these causes, every member retains the log that the bucket lacks, so no
-        // election can leave a gap.
-        let may_have_gap = !plan.steps.is_empty()
-            || plan.bootstrap != Bootstrap::Together
-            || plan.faults.contains(&Fault::FillDisk)
-            || self.is_misconfigured()
-            || self.has_any(&[Feature::ShortLogHold, Feature::DeletedObjects])
-            || self.has_any(&[Feature::BucketFlaky, Feature::BucketTearing]);
-        let ranges = self.view().await.ranges().count();
-        self.cluster.report.require(ranges == 1 || may_have_gap, Rule::NoGapBelowTheCap, || {
-            format!("there are {ranges} ranges")
+        // That feature sets the limit below the log of a single upload.
+        if !self.has_any(&[ShortLogHold]) {
+            self.check_no_gap().await;
+        }
+    }
+
+    /// Checks that the backup has no gap. Every member retains the log that the bucket lacks, so
+    /// neither an election nor a restart can leave one.
+    async fn check_no_gap(&self) {
+        let cluster = &self.cluster;
+        let plan = &cluster.plan;
+        let keeps_disks = |step: &Step| matches!(step, Step::Upgrade | Step::BadLinks(_));
+        let may_lose_log =
+            plan.bootstrap != Bootstrap::Together || !plan.steps.iter().all(keeps_disks);
+        let is_whole = |view: &View<'_>| {
+            let timelines: BTreeSet<_> = view.ranges().map(|it| it.first.point.timeline).collect();
+            // A recovery begins a new timeline, which is no gap.
+            view.ranges().count() == if may_lose_log { timelines.len().max(1) } else { 1 }
+        };
+        let view = self.view().await;
+        let holds = is_whole(&view) || is_whole(&self.view_with_lost().await);
+        let excuse = self
+            .excuse(&[DeletedObjects, DifferingKey, DifferingBucket, BucketFlaky, BucketTearing])
+            .or(may_lose_log.then_some("the operator may have removed the log"))
+            .or(cluster.has_occurred(Event::Fault(Fault::FillDisk)).then_some("a disk was full"));
+        cluster.report.require_unless(excuse, holds, Rule::NoGapBelowTheCap, || {
+            format!("there are {} ranges", view.ranges().count())
         });
     }
 }

@@ -15,6 +15,8 @@ use crate::rules::Rule;
 /// The allowed error in the timestamp of a backed-up log entry, in microseconds. The timestamp is
 /// derived from two clocks, which are not read at the same instant.
 const ROUNDING_US: u64 = 5000;
+/// The reason why a restore may be refused although its target is listed.
+const FORKED: &str = "the timeline has two branches";
 
 /// A restore point that the checker has restored once, and that must restore to the same state
 /// until its retention ends.
@@ -55,59 +57,56 @@ impl Backup {
     /// A cluster that was rolled back must switch to a new id. Divergence is tolerated in runs with
     /// an unreliable or misconfigured bucket, or in which two leaders can upload at once.
     fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
-        let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
-            || self.cluster.has_run_both_forks.get()
-            || self.has_any(&[
-                Feature::BucketFlaky,
-                Feature::BucketTearing,
-                Feature::DifferingBucket,
-            ]);
-        self.cluster.report.require(
-            may_fork || !view.has_forked(timeline),
-            Rule::TimelinesAreApart,
-            || format!("the timeline {timeline} has two branches"),
-        );
+        let may_have_two_leaders = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
+            || self.cluster.has_run_both_forks.get();
+        let excuse = self
+            .excuse(&[Feature::BucketFlaky, Feature::BucketTearing, Feature::DifferingBucket])
+            .or(may_have_two_leaders.then_some("two leaders may have uploaded at once"));
+        let is_apart = !view.has_forked(timeline);
+        self.cluster.report.require_unless(excuse, is_apart, Rule::TimelinesAreApart, || {
+            format!("the timeline {timeline} has two branches")
+        });
     }
 
     /// Checks that the newest state of `timeline` that the backup lists as verified (read back
     /// after its upload) can be restored. An upload may be truncated, but must then not count as
     /// verified.
     async fn check_verified(&self, view: &View<'_>, timeline: Timeline) {
-        if !self.has_any(&[Feature::DifferingKey, Feature::DeletedObjects])
-            && let Some(verified) = view.verified(timeline)
-            && let Err(error) = view.restore(None, Target::Point(verified.point)).await
-        {
-            self.cluster
-                .report
-                .fail(Rule::StatusIsHonest, format!("{verified} is verified: {error}"));
-        }
+        let Some(verified) = view.verified(timeline) else { return };
+        let error = view.restore(None, Target::Point(verified.point)).await.err();
+        let excuse = self.excuse(&[Feature::DifferingKey, Feature::DeletedObjects]);
+        self.cluster.report.require_unless(excuse, error.is_none(), Rule::StatusIsHonest, || {
+            format!("{verified} is verified: {error:?}")
+        });
     }
 
-    /// Whether an injected fault (a wrong encryption key or a truncated upload) explains why a
-    /// state that the backup lists failed to restore with `error`.
-    fn is_excused(&self, error: &ContinuousBackupError) -> bool {
-        matches!(error, ContinuousBackupError::Object { .. })
-            && self.has_any(&[Feature::DifferingKey, Feature::BucketTearing])
+    /// Returns the injected fault (a wrong encryption key or a truncated upload), if any, that
+    /// explains why a state that the backup lists failed to restore with `error`.
+    fn excuse_for(&self, error: &ContinuousBackupError) -> Option<&'static str> {
+        self.excuse(&[Feature::DifferingKey, Feature::BucketTearing])
+            .filter(|_| matches!(error, ContinuousBackupError::Object { .. }))
     }
 
     async fn restore_listed(&self, view: &View<'_>, listed: Moment) -> Option<Restored> {
         let result = view.restore(None, Target::Point(listed.point)).await;
-        match &result {
-            Ok(restored) => self.check_pairs(restored),
-            Err(error) if self.is_excused(error) => {}
-            Err(error) => {
-                self.cluster.report.fail(Rule::ListingIsHonest, format!("{listed}: {error}"));
-            }
-        }
-        result.ok()
+        let error = result.as_ref().err();
+        let excuse = error.and_then(|error| self.excuse_for(error));
+        self.cluster.report.require_unless(excuse, error.is_none(), Rule::ListingIsHonest, || {
+            format!("{listed}: {error:?}")
+        });
+        result.inspect(|restored| self.check_pairs(restored)).ok()
     }
 
     /// Checks that a restored state has the expected test keys and values. Each test write also
-    /// reads all test keys, so the response to the state's last write shows what to expect.
+    /// reads all test keys, so the response to the state's last write shows their revisions too.
     fn check_pairs(&self, restored: &Restored) {
-        let Some(known) = restored.head.and_then(|head| self.history.get(head).result) else {
-            return;
-        };
+        let Some(head) = restored.head else { return };
+        let values = restored.pairs.iter().map(|(key, value, _)| (key.clone(), value.clone()));
+        let has_values = values.eq(self.history.values_after(head));
+        self.cluster.report.require(has_values, Rule::RestoreEqualsHistory, || {
+            format!("{} has {:?}, not the keys after write {head}", restored.moment, restored.pairs)
+        });
+        let Some(known) = self.history.get(head).result else { return };
         // A write can be in a deposed leader's log, and be proposed again to the next leader. If a
         // disaster loses the acknowledged entry and keeps the first, its revision differs.
         let may_move = self.cluster.plan.steps.iter().any(|step| matches!(step, Step::Disaster(_)));
@@ -160,13 +159,21 @@ impl Backup {
         let Some(oldest) = self.promises.borrow().first().copied() else { return };
         let any = self.cluster.split_random().pick(&self.promises.borrow());
         let promise = if self.cluster.percent(40) { oldest } else { any };
-        let what = match view.restore(None, Target::Point(promise.point)).await {
-            Ok(restored) if restored.state_hash == promise.state_hash => return,
-            Ok(_) => "restores to another state".to_owned(),
-            Err(_) if self.has_any(&[Feature::DeletedObjects]) => return,
-            Err(error) => format!("no longer restores: {error}"),
-        };
-        self.cluster.report.fail(Rule::PointIsStable, format!("{} {what}", promise.point));
+        let mut result = view.restore(None, Target::Point(promise.point)).await;
+        if result.is_err() && self.has_any(&[Feature::DeletedObjects]) {
+            result = self.view_with_lost().await.restore(None, Target::Point(promise.point)).await;
+        }
+        let excuse = self.excuse(&[Feature::DeletedObjects]).filter(|_| result.is_err());
+        let is_stable = result.as_ref().is_ok_and(|it| it.state_hash == promise.state_hash);
+        self.cluster.report.require_unless(
+            excuse,
+            is_stable,
+            Rule::PointIsStable,
+            || match &result {
+                Ok(_) => format!("{} restores to another state", promise.point),
+                Err(error) => format!("{} no longer restores: {error}", promise.point),
+            },
+        );
     }
 
     /// Checks that a restore of `latest`, if it succeeds, has all writes of the states that were
@@ -176,13 +183,13 @@ impl Backup {
         let timeline = self.cluster.percent(70).then_some(range.last.point.timeline);
         let Ok(latest) = view.restore(timeline, Target::Latest).await else { return };
         self.check_cluster(view, &latest);
-        if self.has_any(&[Feature::DeletedObjects]) {
-            return;
-        }
+        let excuse = self.excuse(&[Feature::DeletedObjects]);
         for promise in self.promises.borrow().iter() {
-            let is_meant = timeline.is_none_or(|timeline| timeline == promise.point.timeline);
-            let holds = !is_meant || self.history.contains(latest.head, promise.head);
-            self.cluster.report.require(holds, Rule::RestoreNeverGuesses, || {
+            if timeline.is_some_and(|timeline| timeline != promise.point.timeline) {
+                continue;
+            }
+            let holds = self.history.contains(latest.head, promise.head);
+            self.cluster.report.require_unless(excuse, holds, Rule::RestoreNeverGuesses, || {
                 format!("latest is {}, which lacks writes of {}", latest.moment, promise.point)
             });
         }
@@ -223,23 +230,22 @@ impl Backup {
             return;
         }
         let (number, revision) = self.cluster.split_random().pick(&writes);
-        let what =
-            match view.restore(Some(range.last.point.timeline), revision_target(revision)).await {
-                Ok(restored)
-                    if restored.head == Some(number) && restored.state.revision() == revision =>
-                {
-                    return self.check_pairs(&restored);
-                }
-                Ok(restored) => format!("restores to write {:?}, not {number}", restored.head),
-                Err(ContinuousBackupError::Ambiguous(_))
-                    if view.has_forked(range.last.point.timeline) =>
-                {
-                    return;
-                }
-                Err(error) if self.is_excused(&error) => return,
-                Err(error) => format!("does not restore: {error}"),
-            };
-        self.cluster.report.fail(Rule::RestoreEqualsHistory, format!("revision {revision} {what}"));
+        let timeline = range.last.point.timeline;
+        let (excuse, what) = match view.restore(Some(timeline), revision_target(revision)).await {
+            Ok(restored)
+                if restored.head == Some(number) && restored.state.revision() == revision =>
+            {
+                return self.check_pairs(&restored);
+            }
+            Ok(restored) => (None, format!("restores to write {:?}, not {number}", restored.head)),
+            Err(error @ ContinuousBackupError::Ambiguous(_)) => {
+                (view.has_forked(timeline).then_some(FORKED), format!("is ambiguous: {error}"))
+            }
+            Err(error) => (self.excuse_for(&error), format!("does not restore: {error}")),
+        };
+        self.cluster.report.require_unless(excuse, false, Rule::RestoreEqualsHistory, || {
+            format!("revision {revision} {what}")
+        });
     }
 
     /// Restores the state as of a random recent time, and checks that it has no write that was sent
@@ -258,47 +264,52 @@ impl Backup {
             Err(ContinuousBackupError::AmbiguousTime { earliest, .. }) => {
                 return self.check_ambiguity(view, time, earliest).await;
             }
-            Err(error) => {
-                let is_listed = is_explicit && (range.first.time..=range.last.time).contains(&time);
-                let may_fail = !is_listed
-                    || self.is_excused(&error)
-                    || view.has_forked(timeline)
-                    || self.skew_us() > 0
-                    || self.has_any(&[Feature::WrongClocks]);
-                return report
-                    .require(may_fail, Rule::ListingIsHonest, || format!("{time}: {error}"));
+            Err(error) if is_explicit && (range.first.time..=range.last.time).contains(&time) => {
+                let excuse = (self.excuse_for(&error).or(self.excuse(&[Feature::WrongClocks])))
+                    .or(view.has_forked(timeline).then_some(FORKED))
+                    .or((self.skew_us() > 0).then_some("wall clocks have jumped"));
+                let what = || format!("{time}: {error}");
+                return report.require_unless(excuse, false, Rule::ListingIsHonest, what);
             }
+            // No listing has promised that time.
+            Err(_) => return,
         };
         self.check_cluster(view, &restored);
         self.check_pairs(&restored);
         let margin_us = self.skew_us() + ROUNDING_US;
-        self.check_not_after(&restored, time);
+        self.check_not_after(&restored, time, None);
         let is_earlier = |&number: &usize| {
             self.history.get(number).result.is_some_and(|it| it.at.0 + margin_us < time.0)
         };
-        let needed = self.history.ancestors(end.head).find(is_earlier);
-        let is_complete = restored.moment.point.timeline != timeline
-            || self.history.contains(restored.head, needed);
-        report.require(is_complete, Rule::RestoreNotBeforeTarget, || {
-            format!("{time} restores to {}, without the earlier write {needed:?}", restored.moment)
+        let Some(needed) = self.history.ancestors(end.head).find(is_earlier) else { return };
+        let is_other = restored.moment.point.timeline != timeline;
+        let excuse = is_other.then_some("the restore has chosen another timeline");
+        let is_complete = self.history.contains(restored.head, Some(needed));
+        report.require_unless(excuse, is_complete, Rule::RestoreNotBeforeTarget, || {
+            format!("{time} restores to {}, without the earlier write {needed}", restored.moment)
         });
     }
 
     /// Checks a point-in-time restore that was rejected because several states could match `time`.
-    /// The first candidate, `earliest`, must have no write that was sent after `time`. Skipped in
-    /// runs with wrong wall clocks.
+    /// The first candidate, `earliest`, must have no write that was sent after `time`.
     async fn check_ambiguity(&self, view: &View<'_>, time: Timestamp, earliest: Point) {
-        if self.has_any(&[Feature::WrongClocks]) {
-            return;
+        match view.restore(None, Target::Point(earliest)).await {
+            Ok(restored) => {
+                self.check_not_after(&restored, time, self.excuse(&[Feature::WrongClocks]));
+            }
+            // The candidate is older than the retained bases, so no state can be too late.
+            Err(ContinuousBackupError::NotCovered { .. }) => {}
+            Err(_) => {
+                let reason = "the first candidate does not restore";
+                self.cluster.report.skip(Rule::RestoreNotAfterTarget, reason);
+            }
         }
-        let Ok(restored) = view.restore(None, Target::Point(earliest)).await else { return };
-        self.check_not_after(&restored, time);
     }
 
-    fn check_not_after(&self, restored: &Restored, time: Timestamp) {
+    fn check_not_after(&self, restored: &Restored, time: Timestamp, excuse: Option<&'static str>) {
         let limit_us = time.0 + self.skew_us() + ROUNDING_US;
         let is_late = restored.head.is_some_and(|head| self.history.get(head).sent_at.0 > limit_us);
-        self.cluster.report.require(!is_late, Rule::RestoreNotAfterTarget, || {
+        self.cluster.report.require_unless(excuse, !is_late, Rule::RestoreNotAfterTarget, || {
             format!(
                 "{time} restores to {}, with the later write {:?}",
                 restored.moment, restored.head

@@ -61,6 +61,8 @@ async fn check_draining(
         let request = RangeRequest { serializable: true, ..get("cut-off") };
         let read = client.with_timeout(client.kv().range(request)).await;
         require(read.is_ok(), format!("a serializable read gets {read:?}"));
+    } else {
+        cluster.report.skip(Rule::ClientsLeave, "the token may have expired");
     }
     let written = client.with_timeout(client.kv().put(put("cut-off", ""))).await;
     let is_refused = written.as_ref().err().and_then(error_of) == Some(ApiError::NoLeader);

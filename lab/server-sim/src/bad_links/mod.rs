@@ -34,6 +34,9 @@ const PLACEMENT_TIME: Duration = Duration::from_secs(5);
 const BACKLOG_TIME: Duration = Duration::from_secs(10);
 /// The time in which messages return to a repaired link, even after repeated failures (ADR 58).
 const DIRECT_LINK_TIME: Duration = Duration::from_secs(90);
+/// The reason why a trial cannot be compared with its control, in which that happens at other
+/// times.
+const IMPEDED: &str = "lost values or a failing backup have moved leadership";
 
 /// A fault of the links and its load, with all their random choices.
 struct Trial<'a> {
@@ -73,14 +76,23 @@ pub(crate) async fn check(cluster: &Cluster, kind: BadLinks) {
     let impeded_before = impeded_transfers(cluster).await;
     let (results, thin_leadership) = trial.run().await;
     trial.check_absolute(&results);
-    // Lost values and a failing backup move leadership too, at other times than in the control.
-    if impeded_transfers(cluster).await == impeded_before {
-        cluster.report.require(thin_leadership <= RECOVERY_TIME, Rule::TransferUndone, || {
-            format!("{kind:?}: a member with thin uplinks leads for {thin_leadership:?}")
-        });
-        if results.puts_percent.min(results.reads_percent) + TOLERANCE_PERCENT < 100 {
-            trial.compare_with_control(&results).await;
-        }
+    let report = &cluster.report;
+    let excuse = (impeded_transfers(cluster).await != impeded_before).then_some(IMPEDED);
+    if !trial.thin_servers().is_empty() {
+        report.require_unless(
+            excuse,
+            thin_leadership <= RECOVERY_TIME,
+            Rule::TransferUndone,
+            || format!("{kind:?}: a member with thin uplinks leads for {thin_leadership:?}"),
+        );
+    }
+    if results.puts_percent.min(results.reads_percent) + TOLERANCE_PERCENT >= 100 {
+        // No control could be better by more than the tolerance.
+        report.pass(Rule::NoWorseThanPlainRaft);
+    } else if let Some(reason) = excuse {
+        report.skip(Rule::NoWorseThanPlainRaft, reason);
+    } else {
+        trial.compare_with_control(&results).await;
     }
     reset_priorities(cluster).await;
 }
@@ -248,10 +260,10 @@ impl Trial<'_> {
         cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "move-leader", move_back).await;
         let impeded_before = impeded_transfers(cluster).await;
         let (control, _) = self.run().await;
-        let has_other_leader = impeded_transfers(cluster).await != impeded_before;
+        let excuse = (impeded_transfers(cluster).await != impeded_before).then_some(IMPEDED);
         let is_no_worse = results.puts_percent + TOLERANCE_PERCENT >= control.puts_percent
             && results.reads_percent + TOLERANCE_PERCENT >= control.reads_percent;
-        cluster.report.require(is_no_worse || has_other_leader, Rule::NoWorseThanPlainRaft, || {
+        cluster.report.require_unless(excuse, is_no_worse, Rule::NoWorseThanPlainRaft, || {
             format!("{:?}: {results:?}, but {control:?} in the control", self.kind)
         });
         restart_all(cluster, false).await;

@@ -30,6 +30,8 @@ use crate::server::{ROOT, TOKEN_TTL};
 /// The name of the test users' role, and of the only key that this role may read and write.
 const SECRET: &str = "secret";
 const PASSWORD: &str = "first";
+/// The reason why the permissions are unknown after a change has timed out.
+const UNCERTAIN_CHANGE: &str = "a change may still be executed";
 
 /// A change to the users, the roles or the authentication setting.
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +102,7 @@ pub(super) async fn run(cluster: Rc<Cluster>) {
         if may_disable && this.random.percent(20) {
             this.shown.fill(0);
             if !this.make(Change::Disable).await {
-                return;
+                return cluster.report.skip(Rule::Permissions, UNCERTAIN_CHANGE);
             }
             cluster.pause(2000).await;
             may_disable = this.make(Change::Enable).await;
@@ -118,6 +120,15 @@ fn is_denial(status: &Status) -> bool {
                 | ApiError::AuthFailed
         )
     )
+}
+
+/// Returns whether the server has granted a request, or `None` if the request has failed for
+/// another reason than a denial, which says nothing about the permissions.
+fn is_granted<T>(result: &Result<T, Status>) -> Option<bool> {
+    match result {
+        Ok(_) => Some(true),
+        Err(status) => is_denial(status).then_some(false),
+    }
 }
 
 async fn send(client: &Client, change: Change<'_>) -> Result<(), Status> {
@@ -199,15 +210,20 @@ async fn probe(client: &Client, probe: Probe, key: &'static str) -> Result<(), S
             let request = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
             let (_requests, mut responses) = watches::open(client, request).await?;
             let first = timeout(TIMEOUT, responses.message()).await.unwrap_or(Ok(None))?;
-            first
-                .filter(|first| !first.canceled)
-                .map(drop)
-                .ok_or_else(|| Status::cancelled("no watch"))
+            let first = first.ok_or_else(|| Status::cancelled("no response"))?;
+            if first.canceled { Err(ApiError::PermissionDenied.into()) } else { Ok(()) }
         }
     }
 }
 
 impl Administrator {
+    /// Checks that the request with this `result` was not granted.
+    fn require_denied<T>(&self, result: &Result<T, Status>, what: impl FnOnce() -> String) {
+        if let Some(is_granted) = is_granted(result) {
+            self.cluster.report.require(!is_granted, Rule::Permissions, what);
+        }
+    }
+
     /// Retries an authentication change until it takes effect. Returns false if a failed attempt
     /// had an unknown outcome, and so may still be executed later.
     async fn make(&self, change: Change<'_>) -> bool {
@@ -238,24 +254,27 @@ impl Administrator {
         if !self.make(Change::AddUser(user, PASSWORD)).await
             || !self.make(Change::GrantRole(user, SECRET)).await
         {
+            cluster.report.skip(Rule::Permissions, UNCERTAIN_CHANGE);
             return None;
         }
         let client = cluster.dialer.anonymous(cluster.any_member(), TIMEOUT).await?;
         let asked_at = Instant::now();
         let token = client.log_in(user, PASSWORD).await;
-        let is_refused = |status: &Status| {
+        let is_refused = token.as_ref().is_err_and(|status| {
             is_denial(status) || error_of(status) == Some(ApiError::AuthNotEnabled)
-        };
-        cluster.report.require(!token.as_ref().is_err_and(is_refused), Rule::Permissions, || {
-            format!("{user} cannot log in: {token:?}")
         });
+        if token.is_ok() || is_refused {
+            cluster.report.require(!is_refused, Rule::Permissions, || {
+                format!("{user} cannot log in: {token:?}")
+            });
+        }
         Some((token.ok()?, asked_at))
     }
 
     async fn grant_and_revoke(&mut self, user: &str) -> Option<()> {
         let cluster = self.cluster.clone();
         let (token, issued_at) = self.add_user(user).await?;
-        let report = &cluster.report;
+
         for server in cluster.shuffled() {
             let Some(client) = cluster.dialer.anonymous(server.index, TIMEOUT / 4).await else {
                 continue;
@@ -266,12 +285,13 @@ impl Administrator {
             // After an election, a member with a wrong clock may consider a token expired.
             let may_be_old =
                 issued_at.elapsed() > TOKEN_TTL / 2 || cluster.plan.has(Feature::WrongClocks);
-            let holds = may_be_old || !result.as_ref().is_err_and(is_denial);
-            report.require(holds, Rule::Permissions, || {
-                format!("{} denies {user} a {kind:?}: {result:?}", server.name())
-            });
-            let is_denied = probe(&client, kind, "other").await.is_err();
-            report.require(is_denied, Rule::Permissions, || {
+            if let Some(is_granted) = is_granted(&result) {
+                let excuse = may_be_old.then_some("the token may have expired");
+                cluster.report.require_unless(excuse, is_granted, Rule::Permissions, || {
+                    format!("{} denies {user} a {kind:?}: {result:?}", server.name())
+                });
+            }
+            self.require_denied(&probe(&client, kind, "other").await, || {
                 format!("{} lets {user} {kind:?} another key", server.name())
             });
         }
@@ -279,14 +299,10 @@ impl Administrator {
         if let Some(client) = &client {
             // Forge a token with the same payload and a wrong signature.
             let forged = format!("{}.{}", token.split('.').next()?, "A".repeat(43));
-            let is_denied =
-                probe(&client.with_token(Some(&forged)), Probe::Get, SECRET).await.is_err();
-            report.require(is_denied, Rule::Permissions, || {
-                "a token without a signature is accepted".to_owned()
-            });
-            report.require(client.log_in(user, "wrong").await.is_err(), Rule::Permissions, || {
-                "a wrong password is accepted".to_owned()
-            });
+            let result = probe(&client.with_token(Some(&forged)), Probe::Get, SECRET).await;
+            self.require_denied(&result, || "a token without a signature is accepted".to_owned());
+            let result = client.log_in(user, "wrong").await;
+            self.require_denied(&result, || "a wrong password is accepted".to_owned());
         }
         let change = self.random.pick(&[
             Change::RevokeRole(user),
@@ -296,8 +312,8 @@ impl Administrator {
         self.make(change).await;
         self.denied.push(Some(token));
         if !matches!(change, Change::RevokeRole(_)) {
-            let is_denied = client?.log_in(user, PASSWORD).await.is_err();
-            report.require(is_denied, Rule::Permissions, || {
+            let result = client?.log_in(user, PASSWORD).await;
+            self.require_denied(&result, || {
                 format!("the old password is accepted after {change:?}")
             });
         }
@@ -327,14 +343,12 @@ impl Administrator {
             .anonymous(server.index, TIMEOUT * 2)
             .await?
             .with_token(self.denied[at].as_deref());
-        let is_denied = probe(&client, kind, SECRET).await.is_err();
+        let is_granted = is_granted(&probe(&client, kind, SECRET).await)?;
         let who = if at == 0 { "no token" } else { "a token without the permission" };
         let what = || format!("{} grants a {kind:?} with {who}", server.name());
-        cluster.report.require(
-            is_denied || !was_healthy || !server.is_healthy.get(),
-            Rule::Permissions,
-            what,
-        );
+        let is_healthy = was_healthy && server.is_healthy.get();
+        let excuse = (!is_healthy).then_some("the server may have other data");
+        cluster.report.require_unless(excuse, !is_granted, Rule::Permissions, what);
         Some(())
     }
 
@@ -365,13 +379,10 @@ impl Administrator {
             let _ = message.send(get(SECRET)).await;
         };
         let (response, ()) = tokio::join!(slow_call, send_late);
-        cluster.report.require(response.is_err(), Rule::Permissions, || {
-            "a slow call outlasts its token".to_owned()
-        });
+        self.require_denied(&response, || "a slow call outlasts its token".to_owned());
         for server in &cluster.servers {
             let Some(client) = connect(server.index).await else { continue };
-            let is_denied = probe(&client, Probe::Get, SECRET).await.is_err();
-            cluster.report.require(is_denied, Rule::Permissions, || {
+            self.require_denied(&probe(&client, Probe::Get, SECRET).await, || {
                 format!("{} accepts an expired token", server.name())
             });
         }

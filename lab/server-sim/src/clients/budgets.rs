@@ -6,9 +6,11 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tenure_api::pb::etcdserverpb::RangeResponse;
 use tenure_workload::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
+use tonic::{Response, Status};
 
 use crate::cluster::{Cluster, Dialer, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, list, put};
 use crate::rules::Rule;
@@ -94,18 +96,35 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
         }
         // Read one of the delayed responses after all, to check that it is intact.
         if let Some(call) = calls.pop()
-            && let Ok(Ok(response)) = timeout(TIMEOUT, call).await
+            && let Ok(result) = timeout(TIMEOUT, call).await
         {
-            let lengths: Vec<usize> =
-                response.into_inner().kvs.iter().map(|pair| pair.value.len()).collect();
-            let what = || format!("a large response has values of {lengths:?} bytes");
-            cluster.report.require(
-                lengths == [LARGE_VALUE_BYTES; LARGE_VALUES],
-                Rule::LargeResponses,
-                what,
-            );
+            check_large_response(&cluster, result.map(Response::into_inner));
         }
     }
+    // A fault may cut off any of those responses, but now one must arrive.
+    let read = cluster.retry(async |client: Client| {
+        let client = client.waiting_for(LIVENESS_BOUND / 6);
+        check_large_response(&cluster, client.with_timeout(client.kv().range(list("large"))).await)
+    });
+    cluster.report.within(LIVENESS_BOUND / 2, Rule::LargeResponses, "a large response", read).await;
+}
+
+/// Checks the response to a read of all large values. Returns `None` if no response has arrived.
+fn check_large_response(cluster: &Cluster, result: Result<RangeResponse, Status>) -> Option<()> {
+    match result {
+        Ok(response) => {
+            let lengths: Vec<usize> = response.kvs.iter().map(|pair| pair.value.len()).collect();
+            let is_complete = lengths == [LARGE_VALUE_BYTES; LARGE_VALUES];
+            cluster.report.require(is_complete, Rule::LargeResponses, || {
+                format!("a large response has values of {lengths:?} bytes")
+            });
+        }
+        Err(status) if status.message().contains("failed to decode") => {
+            cluster.report.fail(Rule::LargeResponses, status.message().to_owned());
+        }
+        Err(_) => return None,
+    }
+    Some(())
 }
 
 /// Changes the servers' memory limits until the run is over, and then waits until the smallest
@@ -139,6 +158,7 @@ pub(crate) async fn check_released(cluster: &Cluster) {
             let samples = scrape(cluster, server.index).await;
             let held = samples.map(|samples| HELD.into_iter().find(|name| samples[*name] > 0.0));
             if held == Some(None) {
+                cluster.report.pass(Rule::Budgets);
                 break;
             }
             if Instant::now() > give_up {

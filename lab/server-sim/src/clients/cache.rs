@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
 use tenure_api::pb::mvccpb::event::EventType;
 use tenure_api::pb::mvccpb::{Event, KeyValue};
@@ -16,7 +17,7 @@ use tenure_workload::Client;
 use tokio::time::{sleep, timeout};
 
 use super::watches;
-use crate::cluster::{Cluster, RETRY_DELAY, list, put};
+use crate::cluster::{Cluster, RETRY_DELAY, error_of, list, put};
 use crate::plan::Feature;
 use crate::rules::Rule;
 
@@ -96,6 +97,7 @@ impl Cache {
                 response.events.into_iter().for_each(|event| self.apply(event));
             }
             if self.losses != undetectable_losses(cluster) {
+                cluster.report.skip(Rule::CacheEqualsState, "no client can notice this loss");
                 return Some(End::Invalid);
             }
             self.check(cluster, client).await;
@@ -116,16 +118,29 @@ impl Cache {
         }
     }
 
-    /// Compares the cache with the cluster's keys at the cache's revision. Does nothing if that
-    /// revision cannot be read.
+    /// Compares the cache with the cluster's keys at the cache's revision. If the cluster lacks
+    /// that revision, the latest keys can still show that the cache is right.
     async fn check(&self, cluster: &Cluster, client: &Client) {
-        // During a disaster, the client may alternate between two clusters.
-        let Some(recovered_at) = cluster.recovered_at.get() else { return };
-        let request = RangeRequest { revision: self.revision, ..list(DIRECTORY) };
-        let Ok(response) = client.with_timeout(client.kv().range(request)).await else { return };
-        let is_judged = cluster.recovered_at.get() == Some(recovered_at);
-        let holds = !is_judged || self.pairs.values().eq(&response.kvs);
-        cluster.report.require(holds, Rule::CacheEqualsState, || {
+        let recovered_at = cluster.recovered_at.get();
+        let read = async |revision| {
+            client
+                .with_timeout(client.kv().range(RangeRequest { revision, ..list(DIRECTORY) }))
+                .await
+        };
+        let mut result = read(self.revision).await;
+        let error = result.as_ref().err().and_then(error_of);
+        let lacks_revision = matches!(error, Some(ApiError::Compacted | ApiError::FutureRevision));
+        if lacks_revision {
+            result = read(0).await;
+        }
+        let Ok(response) = result else { return };
+        let excuse = if recovered_at.is_none() || cluster.recovered_at.get() != recovered_at {
+            Some("the client may alternate between two clusters")
+        } else {
+            lacks_revision.then_some("the cluster lacks the cache's revision")
+        };
+        let is_equal = self.pairs.values().eq(&response.kvs);
+        cluster.report.require_unless(excuse, is_equal, Rule::CacheEqualsState, || {
             format!("a cache differs from the keys at its revision {}", self.revision)
         });
     }

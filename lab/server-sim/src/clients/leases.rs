@@ -29,7 +29,7 @@ pub(super) struct Lease {
     pub(super) id: i64,
     /// The earliest time at which the lease may expire: one TTL after the last acknowledged grant
     /// or keep-alive was sent.
-    promised_until: Instant,
+    pub(super) promised_until: Instant,
 }
 
 pub(super) async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
@@ -90,8 +90,12 @@ async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) ->
                 .map(|response| response.count > 0)
         };
         match exists {
-            Some(true) if is_renewal => lease.promised_until = sent_at + TTL,
-            Some(true) => {}
+            Some(true) => {
+                cluster.report.pass(Rule::LeaseNotEarly);
+                if is_renewal {
+                    lease.promised_until = sent_at + TTL;
+                }
+            }
             Some(false) => {
                 let left = lease.promised_until - Instant::now();
                 cluster.report.require(left.is_zero(), Rule::LeaseNotEarly, || {
@@ -125,6 +129,8 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
         });
         cluster.pause(600).await;
         holder.set(holder.get().filter(|&until| until != lease.promised_until));
+    } else if is_locked {
+        cluster.report.skip(Rule::LockExclusive, "the lease may have expired");
     }
     // If the revocation fails, the lease expires.
     let _ = client
@@ -137,11 +143,18 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
 /// Checks exactly-once writes: sends puts with a session id and a serial number, and retries each
 /// on any member until it gets a response. The key's version shows how many puts were executed.
 pub(super) async fn write_once(cluster: Rc<Cluster>) {
+    while !cluster.is_epoch_over.get() {
+        write_in_session(&cluster).await;
+    }
+}
+
+/// Writes with one session, until the final checks begin or the session has become useless.
+async fn write_in_session(cluster: &Cluster) {
     let session = cluster
         .retry(async |client: Client| grant(&client, Duration::from_hours(1)).await)
         .await
         .id;
-    let key = format!("once/{}", cluster.epoch.get());
+    let key = format!("once/{}/{session:x}", cluster.epoch.get());
     let mut serial = 1;
     let mut client = cluster.connect().await;
     while !cluster.is_epoch_over.get() {
@@ -164,7 +177,8 @@ pub(super) async fn write_once(cluster: Rc<Cluster>) {
                 if status.code() == Code::PermissionDenied
                     || error_of(&status) == Some(ApiError::NoSpace) =>
             {
-                return;
+                cluster.report.skip(Rule::ExecutedAtMostOnce, "a write cannot be retried");
+                return cluster.pause(2000).await;
             }
             Err(_) => client = cluster.connect().await,
         }

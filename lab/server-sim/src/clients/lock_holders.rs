@@ -91,16 +91,14 @@ async fn use_session<S: Session>(
         holders.borrow_mut().insert(client, sent_at + TTL);
         let count = holders.borrow().values().filter(|&&until| until > Instant::now()).count();
         let since_recovery = cluster.recovered_at.get().map_or(Duration::ZERO, |at| at.elapsed());
-        cluster.report.require(
-            count <= 1 || since_recovery <= TTL,
-            Rule::OneHolderAfterRecovery,
-            || {
+        if since_recovery > TTL {
+            cluster.report.require(count <= 1, Rule::OneHolderAfterRecovery, || {
+                let protocol = S::PROTOCOL;
                 format!(
-                    "two {} clients hold one lock {since_recovery:?} after the recovery",
-                    S::PROTOCOL
+                    "two {protocol} clients hold one lock {since_recovery:?} after the recovery"
                 )
-            },
-        );
+            });
+        }
         // A holder whose lock may have been lost keeps the lock long enough for the check above to
         // detect a second holder.
         let may_release = !has_lost_contact || since_recovery > 2 * TTL;

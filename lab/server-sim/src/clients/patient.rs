@@ -29,10 +29,11 @@ pub(super) async fn run(
         if let Some(key) = latest
             && cluster.percent(50)
         {
-            let is_missing = exists(&client, &key).await == Some(false);
-            cluster.report.require(!is_missing, Rule::ReadSeesWrites, || {
-                format!("n{} does not have {key}", member + 1)
-            });
+            if let Some(is_present) = exists(&client, &key).await {
+                cluster.report.require(is_present, Rule::ReadSeesWrites, || {
+                    format!("n{} does not have {key}", member + 1)
+                });
+            }
             continue;
         }
         let key = format!("patient/{}/{member}/{number}", cluster.epoch.get());

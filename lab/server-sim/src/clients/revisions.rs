@@ -22,7 +22,9 @@ pub(super) async fn run(cluster: Rc<Cluster>, server: Rc<Server>) {
         {
             let now = (directory, response.header.map_or(0, |header| header.revision));
             let what = || format!("{} serves revision {} after {}", server.name(), now.1, shown.1);
-            cluster.report.require(now >= shown, Rule::VisibleRevisionNeverFalls, what);
+            if now.0 == shown.0 {
+                cluster.report.require(now.1 >= shown.1, Rule::VisibleRevisionNeverFalls, what);
+            }
             shown = now;
             cluster.pause(1000).await;
         }

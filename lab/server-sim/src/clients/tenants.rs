@@ -5,6 +5,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::PutRequest;
 use tenure_api::pb::tenurepb::admin_client::AdminClient;
 use tenure_api::pb::tenurepb::quota::Kind;
@@ -13,11 +14,11 @@ use tenure_api::pb::tenurepb::{
     UsageRequest,
 };
 use tenure_workload::Client;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::leases::grant;
-use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, list, put};
+use super::leases::{Lease, grant};
+use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, error_of, list, put};
 use crate::rules::Rule;
 use crate::server::ROOT;
 
@@ -38,8 +39,8 @@ pub(super) async fn run(cluster: Rc<Cluster>) {
         let member = cluster.any_member();
         let Some(operator) = cluster.dialer.root(member, TIMEOUT).await else { continue };
         let Some(tenant) = cluster.dialer.root(member, TIMEOUT).await else { continue };
-        if let Some(key) = write(&tenant, &directory).await {
-            disconnect(&cluster, &operator, &tenant, key).await;
+        if let Some((key, lease)) = write(&tenant, &directory).await {
+            disconnect(&cluster, &operator, &tenant, &key, &lease).await;
         }
         check_usage(&cluster, &operator, &directory).await;
     }
@@ -59,12 +60,15 @@ async fn set_limit(cluster: &Cluster, kind: Kind, name: &str, max_count: Option<
     cluster.retry(set).await;
 }
 
-/// Writes a new key, which frees its share of the quota when it expires. Returns the key.
-async fn write(tenant: &Client, directory: &str) -> Option<String> {
-    let lease = grant(tenant, TTL).await?.id;
-    let key = format!("{directory}/{lease:x}");
-    let result = tenant.with_timeout(tenant.kv().put(PutRequest { lease, ..put(&key, "v") })).await;
-    result.inspect_err(|status| tracing::info!("tenant: {}", status.message())).ok().map(|_| key)
+/// Writes a new key, which frees its share of the quota when it expires. Returns the key and its
+/// lease.
+async fn write(tenant: &Client, directory: &str) -> Option<(String, Lease)> {
+    let lease = grant(tenant, TTL).await?;
+    let key = format!("{directory}/{:x}", lease.id);
+    let request = PutRequest { lease: lease.id, ..put(&key, "v") };
+    let result = tenant.with_timeout(tenant.kv().put(request)).await;
+    result.inspect_err(|status| tracing::info!("tenant: {}", status.message())).ok()?;
+    Some((key, lease))
 }
 
 /// Finds the connection of the tenant that has just written `key`, and closes it. The operator is
@@ -73,14 +77,19 @@ async fn disconnect(
     cluster: &Cluster,
     operator: &Client,
     tenant: &Client,
-    key: String,
+    key: &str,
+    lease: &Lease,
 ) -> Option<()> {
     let report = &cluster.report;
     let mut admin = AdminClient::new(operator.grpc());
-    let request = HoldersRequest { name: key.clone().into() };
-    let holder = operator.with_timeout(admin.holders(request)).await.ok()?.holders.pop()?;
-    // The lease may have expired during the call.
-    let address = holder.client?.address;
+    let request = HoldersRequest { name: key.to_owned().into() };
+    let holder = operator.with_timeout(admin.holders(request)).await.ok()?.holders.pop();
+    let client = holder.and_then(|holder| holder.client);
+    let excuse = (Instant::now() >= lease.promised_until).then_some("the lease may have expired");
+    report.require_unless(excuse, client.is_some(), Rule::HolderIsFound, || {
+        format!("{key} has no known holder")
+    });
+    let address = client?.address;
 
     let rows = operator.with_timeout(admin.load(LoadRequest {})).await.ok()?.rows;
     let mut writers = rows.into_iter().filter(|row| row.writes > 0).filter_map(|row| row.client);
@@ -112,7 +121,11 @@ async fn check_usage(cluster: &Cluster, operator: &Client, directory: &str) -> O
         ("Usage", usage.header, usage.keys.first().map(|it| (it.keys, it.live_bytes))),
     ] {
         range.revision = header?.revision;
-        let pairs = operator.with_timeout(operator.kv().range(range.clone())).await.ok()?.kvs;
+        let result = operator.with_timeout(operator.kv().range(range.clone())).await;
+        if result.as_ref().err().and_then(error_of) == Some(ApiError::Compacted) {
+            cluster.report.skip(Rule::PrefixUsage, "the report's revision is compacted");
+        }
+        let pairs = result.ok()?.kvs;
         let keys = pairs.len() as u64;
         let bytes: u64 = pairs.iter().map(|pair| (pair.key.len() + pair.value.len()) as u64).sum();
         let is_right = keys <= MAX_KEYS && reported == Some((keys, bytes));

@@ -50,6 +50,10 @@ impl Events {
             by_revision.extend(revisions.map(|changes| (changes[0].mod_revision, changes)));
         }
         for Claim { prefix, revisions, changes } in claims.iter() {
+            let known = by_revision.range(revisions.clone()).count() as i64;
+            if known <= revisions.end() - revisions.start() {
+                report.skip(Rule::WatchReliable, "no watcher of all keys has seen a revision");
+            }
             for (revision, all) in by_revision.range(revisions.clone()) {
                 let expected = all.iter().filter(|pair| pair.key.starts_with(prefix.as_bytes()));
                 let is_equal =
@@ -60,15 +64,11 @@ impl Events {
             }
         }
         for (revision, key, value) in operations.iter().flat_map(written_pairs) {
-            let is_shown = |changes: &&[KeyValue]| {
-                changes.iter().any(|pair| pair.key == key && pair.value == value)
-            };
+            // A revision that no watcher has received is no subject of the rule.
+            let Some(changes) = by_revision.get(&revision) else { continue };
+            let is_shown = changes.iter().any(|pair| pair.key == key && pair.value == value);
             let what = || format!("revision {revision} lacks the event of its put");
-            report.require(
-                by_revision.get(&revision).is_none_or(is_shown),
-                Rule::WatchReliable,
-                what,
-            );
+            report.require(is_shown, Rule::WatchReliable, what);
         }
     }
 }
@@ -207,14 +207,13 @@ impl Watcher {
                 "a watch at revision {next} gets events of {revisions:?}, and has reached {last}"
             )
         };
-        let is_ordered =
-            revisions.is_sorted() && revisions.first().is_none_or(|&first| first >= next);
-        report.require(is_ordered, Rule::WatchOrdered, what);
-        report.require(
-            !self.prefix.is_empty() || revisions.iter().copied().eq(next..=last),
-            Rule::WatchReliable,
-            what,
-        );
+        if let Some(&first) = revisions.first() {
+            report.require(revisions.is_sorted() && first >= next, Rule::WatchOrdered, what);
+        }
+        // The watches of a prefix are compared with these at the end of the epoch.
+        if self.prefix.is_empty() {
+            report.require(revisions.iter().copied().eq(next..=last), Rule::WatchReliable, what);
+        }
         if last >= next {
             self.events.0.borrow_mut().push(Claim {
                 prefix: self.prefix,

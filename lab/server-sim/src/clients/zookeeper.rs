@@ -218,6 +218,9 @@ impl Client {
             );
             return None;
         }
+        if self.session.is_some() {
+            self.cluster.report.pass(Rule::SessionNotEarly);
+        }
         let password = get_bytes(&mut response);
         let session = self.session.get_or_insert(Session {
             id,
@@ -364,26 +367,22 @@ impl Client {
                     if let Request::GetShared(floor) = request { Some(*floor) } else { None };
                 floor.map(|_| get_bytes(&mut body));
                 let version = get_version(&mut body);
-                self.require(
-                    version >= floor.unwrap_or(0),
-                    Rule::SyncSeesAll,
-                    "a read after a sync misses a write",
-                );
-                let is_announced = connection.watched.is_none_or(|watched| watched == version);
-                self.require(
-                    is_announced,
-                    Rule::EventBeforeResponse,
-                    "a response shows a change before its event",
-                );
+                if let Some(floor) = floor.filter(|&floor| floor > 0) {
+                    let what = "a read after a sync misses a write";
+                    self.require(version >= floor, Rule::SyncSeesAll, what);
+                }
+                if let Some(watched) = connection.watched {
+                    let what = "a response shows a change before its event";
+                    self.require(watched == version, Rule::EventBeforeResponse, what);
+                }
                 connection.watched = connection.watched.or(floor.map(|_| version));
                 self.shared_version.set(self.shared_version.get().max(version));
             }
-            (Request::GetProtected, 0) => {
-                self.require(false, Rule::Permissions, "a znode is read against its ACL");
+            (Request::GetProtected, 0 | NO_AUTH) => {
+                self.require(error != 0, Rule::Permissions, "a znode is read against its ACL");
             }
             (Request::Create(_), 0 | NODE_EXISTS)
             | (Request::Sync, 0)
-            | (Request::GetProtected, NO_AUTH)
             | (Request::Exists(_), 0 | NO_NODE) => {}
             // The session may have expired, which deletes its ephemeral znode.
             (Request::GetOwn | Request::SetOwn(_), NO_NODE)

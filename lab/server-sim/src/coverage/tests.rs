@@ -90,7 +90,7 @@ fn at_least_half_of_the_plans_have_the_default_modes() {
 fn every_possible_pair_of_choices_is_drawn() {
     /// The rarest pairs, of two given steps, are in about one of 3,000 plans.
     const PLANS: usize = 40_000;
-    let mut events = Vec::from_iter(Event::all());
+    let mut events: Vec<Event> = Event::all().into_iter().collect();
     events.retain(|event| !matches!(event, Event::SingleMember | Event::Bootstrap(_)));
     // For each option, its values, each with a bit for every plan that has the value.
     let mut options = Vec::<Vec<(Choice, Vec<u64>)>>::new();

@@ -12,7 +12,7 @@ use tonic::Request;
 
 use super::leader;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of, put};
-use crate::plan::Feature;
+
 use crate::rules::Rule;
 use crate::server::Server;
 
@@ -45,9 +45,10 @@ pub(crate) fn end_slowdowns(cluster: &Cluster) {
 /// Checks that a healed cluster moves its leadership to the member with the highest priority, and
 /// away from it when it becomes slow, but not after an operator has moved it back.
 pub(crate) async fn check(cluster: &Cluster) {
-    // The backup and damaged values move leadership too.
-    let obstacles = [Feature::Backup, Feature::DamagedValues];
-    if obstacles.into_iter().any(|feature| cluster.plan.has(feature)) {
+    if cluster.plan.features.iter().any(|feature| feature.hides_placement()) {
+        for rule in Rule::PLACEMENT {
+            cluster.report.skip(rule, "a backup or damaged values move leadership too");
+        }
         return;
     }
     // Connections that the faults have harmed may still break, and cause an ordinary election.
@@ -115,7 +116,15 @@ async fn write_until(cluster: &Cluster, is_wanted: impl Fn(u64) -> bool) {
         let result = client.with_timeout(client.kv().put(request)).await;
         let error = result.as_ref().err().and_then(error_of);
         let has_failed = matches!(error, Some(ApiError::NoLeader | ApiError::LeaderChanged));
-        cluster.report.require(!has_failed, Rule::TransferFailsNothing, || format!("{error:?}"));
+        if result.is_ok() || has_failed {
+            cluster
+                .report
+                .require(!has_failed, Rule::TransferFailsNothing, || format!("{error:?}"));
+        } else {
+            cluster
+                .report
+                .skip(Rule::TransferFailsNothing, "a write has failed with another error");
+        }
         // After a write, the member knows the current leader.
         if result.is_ok()
             && client.status().await.is_ok_and(|it| it.leader != 0 && is_wanted(it.leader))

@@ -116,8 +116,10 @@ impl DeclaredOperator {
         let indexes = control_plane.replaceable.take();
         replaceable.extend(indexes.into_iter().filter_map(|index| servers.get(index).cloned()));
         for (name, id) in self.ids.replace(ids.clone()) {
-            let may_change = replaceable.iter().any(|server| server.name() == name);
-            report.require(may_change || ids.get(&name) == Some(&id), Rule::MemberKept, || {
+            if replaceable.iter().any(|server| server.name() == name) {
+                continue;
+            }
+            report.require(ids.get(&name) == Some(&id), Rule::MemberKept, || {
                 format!("{name} has been replaced, although it has all its data")
             });
         }

@@ -179,12 +179,15 @@ impl RecoveryOperator {
             serving.extend(cluster.serves(server).await.then_some(server));
         }
         // A forced member dials no former member, so one that cannot dial it may be forced too.
-        for (at, first) in serving.iter().enumerate() {
-            for second in serving[..at].iter().filter(|it| cluster.firewall.is_open(first, it)) {
-                let what = format!("{} and {} each go on alone", first.name(), second.name());
-                cluster.report.fail(Rule::OneCluster, what);
-            }
-        }
+        let is_connected = |(at, first): (usize, &&Rc<Server>)| {
+            serving[..at].iter().any(|second| cluster.firewall.is_open(first, second))
+        };
+        let is_apart = !serving.iter().enumerate().any(is_connected);
+        let excuse = is_apart.then_some("the forced members cannot dial each other");
+        cluster.report.require_unless(excuse, serving.len() <= 1, Rule::OneCluster, || {
+            let names: Vec<String> = serving.iter().map(|server| server.name()).collect();
+            format!("{names:?} each go on alone")
+        });
 
         // Follow the advice: "Start this member without it, and then with it."
         stop(servers).await;

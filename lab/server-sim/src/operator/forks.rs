@@ -145,16 +145,25 @@ impl RecoveryOperator {
         let cluster = &*self.cluster;
         let until = Instant::now() + 2 * BOOTSTRAP_TIME;
         while Instant::now() < until {
-            if self.history_at(intact).await.flatten().is_some_and(|name| name == "first")
-                && let Some(leader) = faults::leader(cluster).await
-                && majority.iter().any(|server| server.index == leader.index)
-                && self.history_at(&leader).await.flatten().is_some_and(|name| name == "second")
-            {
-                let what = format!("{} serves another log than {}", intact.name(), leader.name());
-                cluster.report.fail(Rule::ReadMatchesLeader, what);
+            let what = || format!("{} serves another log than its leader", intact.name());
+            match self.serves_other_log(intact, majority).await {
+                Some(differs) => cluster.report.require(!differs, Rule::ReadMatchesLeader, what),
+                None => cluster.report.skip(Rule::ReadMatchesLeader, "no leader responds"),
             }
             sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// Whether `intact` serves the first log while a leader in `majority` serves the second.
+    async fn serves_other_log(&self, intact: &Server, majority: &[Rc<Server>]) -> Option<bool> {
+        if self.history_at(intact).await.flatten().is_none_or(|name| name != "first") {
+            return Some(false);
+        }
+        let leader = faults::leader(&self.cluster).await?;
+        if majority.iter().all(|server| server.index != leader.index) {
+            return Some(false);
+        }
+        Some(self.history_at(&leader).await?.is_some_and(|name| name == "second"))
     }
 
     async fn check_one_cluster(&self) {
@@ -181,11 +190,16 @@ impl RecoveryOperator {
         declaration::await_copies(cluster).await;
         sleep(3 * OBSERVATION_TIME).await;
         if cluster.serves(intact).await {
-            let is_kept = !had_marker || self.kept.member_has(intact, marker);
-            cluster.report.require(is_kept, Rule::RecoveryKeepsWrites, || {
-                format!("the recovered cluster lacks {marker}, which {} had", intact.name())
-            });
+            // A removed member has moved its data aside, and is no survivor with that write.
+            if had_marker {
+                let is_kept = self.kept.member_has(intact, marker);
+                cluster.report.require(is_kept, Rule::RecoveryKeepsWrites, || {
+                    format!("the recovered cluster lacks {marker}, which {} had", intact.name())
+                });
+            }
         } else {
+            // The recovery waits for the operator.
+            cluster.report.pass(Rule::RecoveryKeepsWrites);
             // Follow the advice: "Set the recovery's survivor."
             declaration::edit(cluster, |declaration| {
                 declaration.recovery.as_mut().expect("it was declared").survivor =

@@ -99,14 +99,14 @@ async fn wipe(servers: &[Rc<Server>]) {
 /// Then sleeps for up to 3 s, during which their supervisors may restart them. Call this only while
 /// no faults are injected.
 ///
-/// A process of a declared cluster does not exit, so only the clients' checkers cover it.
+/// A process of a declared cluster does not exit. It must stop serving, or get a new member.
 async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
     if servers.iter().any(|server| server.is_declared()) {
         sleep(OBSERVATION_TIME).await;
     }
-    for server in servers.iter().filter(|server| !server.is_declared()) {
+    for server in servers {
         let rejected = async {
-            while !server.was_rejected.get() {
+            while !is_rejected(cluster, server).await {
                 sleep(RETRY_DELAY).await;
             }
         };
@@ -125,6 +125,14 @@ async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
         cluster.report.within(LIVENESS_BOUND, Rule::UnfitMemberStops, &what, rejected).await;
     }
     cluster.pause(3000).await;
+}
+
+async fn is_rejected(cluster: &Cluster, server: &Server) -> bool {
+    if server.is_declared() {
+        !cluster.serves(server).await || server.member_id() != server.started_member.get()
+    } else {
+        server.was_rejected.get()
+    }
 }
 
 /// Waits until a declared cluster has given each of `servers` a new member, in place of the data

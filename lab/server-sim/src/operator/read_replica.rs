@@ -103,8 +103,11 @@ async fn try_promotion(cluster: &Cluster, server: &Server) -> Option<()> {
 async fn check_budget(cluster: &Cluster, replica: &Server) {
     for voter in cluster.servers.iter().filter(|it| it.index != replica.index) {
         let samples = scrape(cluster, voter.index).await.unwrap_or_default();
-        let limit = samples.get("tenure_index_limit_bytes").map(|&bytes| bytes as u64);
-        cluster.report.require(limit != Some(SMALL_BYTES / 3 * 2), Rule::ReadReplica, || {
+        let Some(&limit) = samples.get("tenure_index_limit_bytes") else {
+            cluster.report.skip(Rule::ReadReplica, "a voter reports no memory limit");
+            continue;
+        };
+        cluster.report.require(limit as u64 != SMALL_BYTES / 3 * 2, Rule::ReadReplica, || {
             format!("{} is limited by the memory of {}", voter.name(), replica.name())
         });
     }

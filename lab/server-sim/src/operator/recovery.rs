@@ -46,7 +46,15 @@ pub(crate) struct RecoveryOperator {
     /// For each server, the revision and term that its responses must exceed, so that neither goes
     /// backwards in a recovery. Set when the server is restored or started with
     /// `--force-new-cluster`.
-    floors: RefCell<Vec<(i64, u64)>>,
+    floors: RefCell<Vec<Option<Floor>>>,
+}
+
+/// The highest revision and term before a recovery.
+#[derive(Clone, Copy)]
+struct Floor {
+    numbers: (i64, u64),
+    /// Whether an earlier recovery may have derived the numbers from a wrong wall clock.
+    may_be_too_high: bool,
 }
 
 impl RecoveryOperator {
@@ -58,7 +66,7 @@ impl RecoveryOperator {
             kept: KeptData::new(cluster),
             expected: vec![None; count].into(),
             highest: Cell::default(),
-            floors: vec![(0, 0); count].into(),
+            floors: vec![None; count].into(),
         })
     }
 
@@ -101,16 +109,12 @@ impl RecoveryOperator {
     }
 
     /// Returns the revision and the term that the cluster must exceed after a restore or
-    /// `--force-new-cluster`: the highest seen so far. A recovery derives both from the wall clock,
-    /// so there is no bound, `(0, 0)`, if an earlier recovery may have used a wrong clock.
-    fn floor(&self) -> (i64, u64) {
-        let (revision, term) = self.highest.get();
-        let is_from_clock = revision > i64::from(u32::MAX);
-        if is_from_clock && self.cluster.plan.has(Feature::WrongClocks) {
-            (0, 0)
-        } else {
-            (revision, term)
-        }
+    /// `--force-new-cluster`: the highest seen so far.
+    fn floor(&self) -> Floor {
+        let numbers = self.highest.get();
+        let is_from_clock = numbers.0 > i64::from(u32::MAX);
+        let may_be_too_high = is_from_clock && self.cluster.plan.has(Feature::WrongClocks);
+        Floor { numbers, may_be_too_high }
     }
 
     async fn check_history(self: Rc<Self>, server: Rc<Server>) {
@@ -118,11 +122,13 @@ impl RecoveryOperator {
             sleep(RETRY_DELAY).await;
             let expected = self.expected.borrow()[server.index];
             let Some(found) = self.history_at(&server).await else { continue };
+            let Some(name) = expected else { continue };
             let may_have_changed = expected != self.expected.borrow()[server.index];
-            let holds = may_have_changed || expected.is_none() || found.as_deref() == expected;
-            let what =
-                || format!("{} serves the history {found:?}, not {expected:?}", server.name());
-            self.cluster.report.require(holds, Rule::HistoryKept, what);
+            let excuse = may_have_changed.then_some("the operator has changed the data meanwhile");
+            let holds = found.as_deref() == expected;
+            self.cluster.report.require_unless(excuse, holds, Rule::HistoryKept, || {
+                format!("{} serves the history {found:?}, not {name}", server.name())
+            });
         }
     }
 
@@ -137,14 +143,21 @@ impl RecoveryOperator {
         let header = response.header.unwrap_or_default();
         let shown = (header.revision, header.raft_term);
         self.highest.update(|highest| (highest.0.max(shown.0), highest.1.max(shown.1)));
-        // If the directory was wiped meanwhile, the response may come from a new, empty cluster.
-        let is_judged = response.count > 0
-            && directory == server.directory_replacements.get()
-            && server.is_healthy.get();
-        let what =
-            || format!("{} shows the revision and term {shown:?} after {floor:?}", server.name());
-        let holds = !is_judged || shown.0 > floor.0 && shown.1 > floor.1;
-        self.cluster.report.require(holds, Rule::NumbersNeverRepeat, what);
+        // Without the marker, or from an unfit server, the response is not the recovered cluster's.
+        if let Some(Floor { numbers, may_be_too_high }) = floor
+            && response.count > 0
+            && server.is_healthy.get()
+        {
+            let excuse = if directory == server.directory_replacements.get() {
+                may_be_too_high.then_some("an earlier recovery may have used a wrong clock")
+            } else {
+                Some("the operator has changed the data meanwhile")
+            };
+            let holds = shown.0 > numbers.0 && shown.1 > numbers.1;
+            self.cluster.report.require_unless(excuse, holds, Rule::NumbersNeverRepeat, || {
+                format!("{} shows the revision and term {shown:?} after {numbers:?}", server.name())
+            });
+        }
         Some(response.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
 
@@ -217,14 +230,14 @@ impl RecoveryOperator {
             // A member that is restored after the others have started catches up with them, so it
             // has no floor of its own.
             let is_late = self.cluster.servers.iter().any(|other| other.is_started());
-            self.floors.borrow_mut()[server.index] = if is_late { (0, 0) } else { self.floor() };
+            self.floors.borrow_mut()[server.index] = (!is_late).then(|| self.floor());
         }
         self.expect(servers, Some(history));
     }
 
     pub(super) async fn force(&self, survivor: &Rc<Server>) {
         stop(&self.cluster.servers).await;
-        self.floors.borrow_mut()[survivor.index] = self.floor();
+        self.floors.borrow_mut()[survivor.index] = Some(self.floor());
         force(&self.cluster, survivor).await;
     }
 
