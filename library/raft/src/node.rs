@@ -141,6 +141,18 @@ impl Node {
         node
     }
 
+    /// Restarts the election timer as if the server had started at `now`. Call it when input
+    /// begins, if that is some time after [`Node::new`]. It does nothing once the server knows a
+    /// leader or campaigns.
+    pub fn restart_election_timer(&mut self, now: Time) {
+        self.observe(now);
+        if matches!(self.role, Role::Follower(_)) && self.leader_id().is_none() {
+            self.role = Role::Follower(Follower::new(self.now, None));
+            self.leader_seen_at = self.now;
+            self.set_first_election_deadline();
+        }
+    }
+
     /// Reseeds the random number generator, so that copies of a node can diverge in a simulation.
     pub fn reseed(&mut self, seed: u64) {
         self.random = Random::new(seed);

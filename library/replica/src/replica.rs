@@ -145,7 +145,7 @@ impl<M: StateMachine> Replica<M> {
         let levels = Levels::new::<M>(options.feature_level);
         let storage = Storage::new(&state, log_size, restored.commit_index, levels.schema());
         let applier = Applier::new(&restored, Peers::is_new_member(&restored));
-        let peers = Peers::new(record, &restored, seed, &options, now);
+        let peers = Peers::new(record, &restored, &options, now);
         let mut node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         if is_inherited {
             inherit_log(&mut node);

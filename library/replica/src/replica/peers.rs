@@ -43,12 +43,11 @@ impl Peers {
     pub(super) fn new(
         record: MemberRecord,
         restored: &Restored,
-        seed: u64,
         options: &Options,
         now: Time,
     ) -> Peers {
         Peers {
-            start: StartState::new(record.identity.member_id, restored, seed, options, now),
+            start: StartState::new(record.identity.member_id, restored, options, now),
             claim: None,
             keeper: RecordKeeper::new(record),
             acknowledgements: Acknowledgements::default(),

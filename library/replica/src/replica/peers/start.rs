@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use tenure_raft::takeover::{follows_predecessor, has_inherited_log, inherit_log};
+use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{EntryId, Index, Message, Node, NodeId, Restored, Time};
 
 use crate::Options;
@@ -34,12 +34,6 @@ struct Bootstrap {
     silent: BTreeSet<NodeId>,
     earliest: Time,
     latest: Time,
-    /// The recovered data with which the Raft node is created again when the wait for the other
-    /// initial members ends.
-    restored: Restored,
-    /// The random seed for the Raft node that is created when the wait for the other initial
-    /// members ends.
-    seed: u64,
 }
 
 impl Bootstrap {
@@ -74,13 +68,7 @@ pub(super) fn is_new(node: &Node) -> bool {
 }
 
 impl StartState {
-    pub(super) fn new(
-        id: NodeId,
-        restored: &Restored,
-        seed: u64,
-        options: &Options,
-        now: Time,
-    ) -> StartState {
+    pub(super) fn new(id: NodeId, restored: &Restored, options: &Options, now: Time) -> StartState {
         let founders = &restored.snapshot.configuration;
         let waits =
             starts_as_new(restored) && options.bootstrap_timeout_us > 0 && founders.is_voter(id);
@@ -88,8 +76,6 @@ impl StartState {
             silent: founders.members().filter(|&other| other != id).collect(),
             earliest: now.after(options.bootstrap_listen_us),
             latest: now.after(options.bootstrap_timeout_us),
-            restored: restored.clone(),
-            seed,
         });
         StartState { bootstrap, accepted: BTreeSet::new() }
     }
@@ -111,24 +97,11 @@ impl StartState {
         self.bootstrap.as_ref().map(Bootstrap::deadline)
     }
 
-    /// Ends the wait for the other initial members of a new cluster if it is due, and recreates the
-    /// Raft node, so that its election timeout begins now.
+    /// Ends the wait for the other initial members of a new cluster if it is due. The election
+    /// timeout begins only then.
     pub(super) fn end_bootstrap_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
-        let is_due = |bootstrap: &mut Bootstrap| bootstrap.deadline() <= shared.now;
-        if let Some(bootstrap) = self.bootstrap.take_if(is_due) {
-            let restored = bootstrap.restored;
-            let seed = bootstrap.seed;
-            let is_inherited = has_inherited_log(&shared.node);
-            shared.node = Node::new(
-                shared.node.id(),
-                shared.options.raft.clone(),
-                seed,
-                restored,
-                shared.now,
-            );
-            if is_inherited {
-                inherit_log(&mut shared.node);
-            }
+        if self.bootstrap.take_if(|bootstrap| bootstrap.deadline() <= shared.now).is_some() {
+            shared.node.restart_election_timer(shared.now);
         }
     }
 
@@ -176,20 +149,31 @@ impl StartState {
 
 #[cfg(test)]
 mod tests {
-    use tenure_raft::Configuration;
+    use tenure_raft::takeover::inherit_log;
+    use tenure_raft::{ClusterTime, Configuration, Entry, HardState, Payload, Term};
 
     use super::*;
     use crate::Identity;
     use crate::test_machine::Text;
 
-    #[test]
-    fn the_log_is_still_inherited_after_the_wait_for_the_other_founders() {
-        let id = NodeId::new(1).unwrap();
-        let restored = Restored::bootstrap(Configuration::from_voters([id]));
-        let options = Options { bootstrap_timeout_us: 1000, ..Options::default() };
-        let mut start = StartState::new(id, &restored, 1, &options, Time(0));
+    const WAIT_US: u64 = 5_000_000;
+
+    fn founder() -> NodeId {
+        NodeId::new(1).unwrap()
+    }
+
+    fn founders() -> Restored {
+        Restored::bootstrap(Configuration::from_voters([founder(), NodeId::new(2).unwrap()]))
+    }
+
+    /// Starts a founder that waits in vain for the other, and calls `meanwhile` with its node.
+    /// Returns the node after the wait.
+    fn wait(restored: Restored, meanwhile: impl FnOnce(&mut Node)) -> Node {
+        let id = founder();
+        let options = Options { bootstrap_timeout_us: WAIT_US, ..Options::default() };
+        let mut start = StartState::new(id, &restored, &options, Time(0));
         let mut node = Node::new(id, options.raft.clone(), 1, restored, Time(0));
-        inherit_log(&mut node);
+        meanwhile(&mut node);
 
         let deadline = start.bootstrap_deadline().expect("a founder waits");
         let identity = Identity { cluster_id: 1, member_id: id, directory_id: 1, incarnation: 1 };
@@ -197,6 +181,30 @@ mod tests {
             Shared::<Text>::new(identity, options, std::sync::Arc::default(), node, deadline);
         start.end_bootstrap_if_due(&mut shared);
         assert_eq!(start.bootstrap_deadline(), None);
-        assert!(follows_predecessor(&shared.node));
+        shared.node
+    }
+
+    #[test]
+    fn the_election_timeout_begins_after_the_wait_for_the_other_founders() {
+        let timeout_us = Options::default().raft.election_timeout_us;
+        assert!(wait(founders(), |_| {}).next_deadline() >= Time(WAIT_US + timeout_us));
+    }
+
+    #[test]
+    fn the_log_is_still_inherited_after_the_wait_for_the_other_founders() {
+        assert!(follows_predecessor(&wait(founders(), inherit_log)));
+    }
+
+    /// A member whose disk is full may take a checkpoint of the cluster's first entry. After a
+    /// restart it looks like a restored founder, and compacts its log while it waits.
+    #[test]
+    fn a_compaction_during_the_wait_is_not_undone() {
+        let first = EntryId::new(Index(1), Term(1));
+        let mut restored = founders();
+        restored.hard_state = HardState { current_term: Term(1), voted_for: None };
+        restored.snapshot.last_included = first;
+        restored.entries = vec![Entry { id: first, time: ClusterTime(0), payload: Payload::Empty }];
+        let node = wait(restored, |node| node.compact_log(Index(1)));
+        assert_eq!(node.log().first_index(), Index(2));
     }
 }
