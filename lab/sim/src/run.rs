@@ -395,6 +395,9 @@ impl Run {
         let plan = &world.workload.plan;
         let has_waiting_clients = plan.watchers + plan.lease_clients + plan.zookeeper_clients > 0;
         match (self.phase, self.moved) {
+            (Phase::Progress, _) if world.workload.clients.is_load_abandoned => {
+                quiescence::show_untested(world, Goal::Progress, "the load had to be stopped");
+            }
             (Phase::Waiting, _) if !has_waiting_clients => {}
             (Phase::Changing, None) => {}
             (Phase::Changing, Some((id, _))) if !world.history.configuration().is_member(id) => {

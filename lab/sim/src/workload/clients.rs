@@ -118,6 +118,7 @@ pub(crate) struct Client {
 
 /// All key-value clients of a run.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Clients {
     pub(crate) each: Vec<Client>,
     pub(crate) operations: Operations,
@@ -130,6 +131,8 @@ pub(crate) struct Clients {
     /// Whether the random load has stopped. Scripted clients, and those that test members after the
     /// faults, still make requests.
     pub(crate) closed: bool,
+    /// Whether the random load was stopped because a probe kept timing out.
+    pub(crate) is_load_abandoned: bool,
     pub(crate) completed: u64,
 }
 
@@ -161,6 +164,7 @@ impl Clients {
             has_quota,
             reachable,
             closed: false,
+            is_load_abandoned: false,
             completed: 0,
         }
     }
@@ -412,6 +416,7 @@ impl Clients {
         }
         it.wasted_attempts += u32::from(is_wasted);
         if is_wasted && it.wasted_attempts > MAX_WASTED_ATTEMPTS {
+            self.is_load_abandoned |= !self.closed;
             self.closed = true;
             return Some(2 * self.plan.timeout_us);
         }

@@ -7,9 +7,10 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use tenure_replica::{MemberChange, PeerMessage};
+use tenure_replica::{Failure, MemberChange, PeerMessage};
 use tenure_sim::{
-    FaultPlan, Intervention, Mark, Observation, Plan, Report, Run, Verdict, Weights, machine_of,
+    Activity, FaultPlan, Intervention, Mark, Observation, Plan, Report, Response, Run, Verdict,
+    Weights, machine_of,
 };
 
 use crate::search::{finish, search};
@@ -57,7 +58,13 @@ fn small_writes_do_not_starve_a_large_one() {
         plan.clients.think_us = 5 * MILLISECOND_US;
         plan.clients.value_bytes = 1_000;
         plan.clients.weights = Weights { delete: 1, ..Weights::default() };
-        finish(Run::new(plan)).coverage.count(Mark::NotDone) > 0
+        let (_, rejections) = count(plan, |_, observation| {
+            let Observation::Workload(Activity::Responded { response, .. }) = observation else {
+                return false;
+            };
+            matches!(response, Response::Failed(Failure::TooManyRequests))
+        });
+        rejections > 0
     });
 }
 

@@ -33,7 +33,8 @@ pub(crate) struct Values {
 enum Backlog {
     /// The last checkpoint has failed. Apply does not wait for the retry (ADR 12).
     Growing,
-    /// The values will be saved, and the bound applies again as soon as it holds.
+    /// The values will be saved, and the bound applies again once they are below the limit. Until
+    /// then one more entry may be applied, because a checkpoint needs a new entry.
     Draining,
 }
 
@@ -96,13 +97,14 @@ impl Values {
         // The last entry may cross the bound. It has up to two values, and may copy a third.
         let entry_bytes = 3 * plan.clients.value_bytes;
         let bytes = store.values().unsaved_bytes();
-        let bound = 3 * plan.cluster.replica.max_unsaved_bytes + entry_bytes as u64;
+        let limit = 3 * plan.cluster.replica.max_unsaved_bytes;
+        let bound = limit + entry_bytes as u64;
         if is_repairing {
             // The values of a whole repair response become unsaved at once.
             self.backlogs.entry(member).or_insert(Backlog::Draining);
         }
         match self.backlogs.get(&member) {
-            Some(Backlog::Draining) if bytes <= bound && !is_repairing => {
+            Some(Backlog::Draining) if bytes < limit && !is_repairing => {
                 self.backlogs.remove(&member);
             }
             Some(Backlog::Growing | Backlog::Draining) => {

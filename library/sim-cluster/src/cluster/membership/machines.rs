@@ -79,7 +79,7 @@ impl<W: Workload> Cluster<W> {
         // A learner can become a voter a moment later, before its loss is noticed.
         let is_learner = committed.learners.contains_key(&id);
         // A founder with an empty log votes only after a handshake with all other founders.
-        let may_be_awaited = committed.members().any(|other| self.has_empty_log(other));
+        let may_be_awaited = committed.voters.iter().any(|(voter, _)| self.has_empty_log(voter));
         is_settled
             && !may_be_awaited
             && !is_asked
