@@ -12,8 +12,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::{Args, ValueEnum};
 use tenure_sim::exhaustive::{Explored, Scenario, search};
 use tenure_sim::{
-    Coverage, Detail, Failure, Plan, Report, Rule, Setting, Shrunk, Table, UnknownRule, Verdict,
-    run, run_traced, shrink,
+    Coverage, Detail, Failure, Plan, Report, Rule, Run, Setting, Shrunk, Table, UnknownRule,
+    Verdict, run, run_traced, shrink,
 };
 
 use crate::lab;
@@ -237,7 +237,7 @@ fn play_one(arguments: &SimArguments, seed: u64) -> ExitCode {
     };
     match outcome {
         Ok(report) => {
-            print_report(&report, began.elapsed());
+            print_report(&report, arguments.changes.only_rule, began.elapsed());
             ExitCode::SUCCESS
         }
         Err(failure) => {
@@ -264,13 +264,19 @@ fn shrink_failure(arguments: &SimArguments, failure: Failure) {
     print_line(&changes.how_to_see(seed));
 }
 
-fn print_report(report: &Report, took: Duration) {
+fn print_report(report: &Report, only_rule: Option<&str>, took: Duration) {
     let Report { simulated_us, events, operations, completed, committed, checkpoint_bytes, .. } =
         report;
     let Report { trace_hash, coverage, .. } = report;
     let seconds = *simulated_us as f64 / 1e6;
+    let outcome = match only_rule {
+        None => "no rule was broken".to_owned(),
+        Some(ASSERTION) => "no assertion failed".to_owned(),
+        Some(rule) if report.verdicts.contains_key(rule) => format!("{rule} was not broken"),
+        Some(rule) => format!("the subject of {rule} did not occur"),
+    };
     let text = format!(
-        "no rule was broken in {seconds:.1} simulated seconds ({:.0} a second): \
+        "{outcome} in {seconds:.1} simulated seconds ({:.0} a second): \
          {events} events, {operations} operations, {completed} answered, \
          {committed} entries committed, {checkpoint_bytes} bytes of checkpoints, \
          trace {trace_hash:016x}\n{coverage}",
@@ -295,8 +301,9 @@ struct Totals {
 }
 
 impl Totals {
-    fn new() -> Totals {
+    fn new(changes: &Changes) -> Totals {
         let names = Rule::ALL.iter().map(|rule| rule.name());
+        let names = names.filter(|&name| changes.only_rule.is_none_or(|only| only == name));
         let exempt = Rule::ALL.iter().filter(|rule| rule.is_exempt());
         let exempt: Vec<&str> = exempt.map(|rule| rule.name()).collect();
         Totals {
@@ -400,7 +407,7 @@ fn play_on_threads(
     let next = AtomicU64::new(0);
     let stop = AtomicBool::new(false);
     let (outcomes, received) = channel();
-    let mut totals = Totals::new();
+    let mut totals = Totals::new(&arguments.changes);
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             let outcomes = outcomes.clone();
@@ -447,10 +454,27 @@ fn play_seeds(
             return;
         }
         let Some(seed) = first.checked_add(number) else { return };
-        if outcomes.send(run(changes.plan(seed))).is_err() {
+        let Some(outcome) = play_unless_stopped(changes.plan(seed), stop).transpose() else {
+            return;
+        };
+        if outcomes.send(outcome).is_err() {
             return;
         }
     }
+}
+
+/// Plays a plan to its end, or returns `None` once `stop` is set. A bug can make a run very slow,
+/// and must not delay the report of another seed's failure.
+fn play_unless_stopped(plan: Plan, stop: &AtomicBool) -> Result<Option<Report>, Failure> {
+    const SLICE_US: u64 = 10_000;
+    let mut run = Run::new(plan);
+    while run.step()? {
+        if stop.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        run.play_until(run.now_us() + SLICE_US)?;
+    }
+    Ok(Some(run.report()))
 }
 
 fn draw_bar(totals: &Totals, count: u64, took: Duration) {
@@ -531,7 +555,7 @@ mod tests {
     #[test]
     fn a_batch_fails_if_a_rule_skips_too_many_runs_or_never_has_its_subject() {
         let changes = parse("sim").unwrap().changes;
-        let mut totals = Totals::new();
+        let mut totals = Totals::new(&changes);
         let mut verdicts: tenure_sim::Verdicts =
             Rule::ALL.iter().map(|rule| (rule.name(), Verdict::Passed)).collect();
         verdicts.insert("leader-moves", Verdict::Skipped("exempt"));
