@@ -12,6 +12,9 @@ use tenure_server_sim::{Coverage, Outcome, Plan, Rule, elapsed, play};
 use tenure_verdicts::Table;
 use tracing_subscriber::fmt::format::Writer;
 
+/// The number of seeds in which every rule's subject must occur, unless `--having` selects them.
+const SEEDS_FOR_ALL_RULES: u64 = 1_000;
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -106,6 +109,11 @@ fn main() -> ExitCode {
     for rule in &blind {
         println!("{rule}");
     }
+    let draws_everything = arguments.having.is_empty() && played >= SEEDS_FOR_ALL_RULES;
+    let unjudged = if draws_everything { table.never_judged() } else { Vec::new() };
+    for rule in &unjudged {
+        println!("{rule} has judged none of the runs");
+    }
     println!(
         "{} of {played} seeds pass: {} s simulated in {:.1} s",
         played - failed,
@@ -114,7 +122,8 @@ fn main() -> ExitCode {
     );
     let coverage = coverage.into_inner().expect("no thread panics");
     let is_covered = !arguments.pairs || cover_pairs(coverage, &arguments);
-    let has_passed = failed == 0 && played > 0 && blind.is_empty() && is_covered;
+    let has_passed =
+        failed == 0 && played > 0 && blind.is_empty() && unjudged.is_empty() && is_covered;
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -109,7 +109,7 @@ kinds! {
         /// Members without a leader keep their clients, as with `--drain-without-leader=false`.
         NoDraining,
         /// The members check their memory and files for corruption, as with `--corrupt-check-time`.
-        /// Otherwise they notice a damaged value only when they read it.
+        /// Otherwise only a read or the rare default scrub notices a damaged value.
         CorruptCheck,
         /// Between some members, only one of the two can open connections.
         OneWayLinks,
