@@ -108,7 +108,7 @@ impl Machine {
     /// lost, and the machine is unreachable until its next process starts.
     pub fn crash(&self, crash: Crash) {
         self.world.change(|state| {
-            let mut random = state.random.fork();
+            let mut random = state.random.split();
             let machine = state.machine(self.address);
             machine.process += 1;
             machine.is_off |= crash == Crash::Power;
@@ -117,7 +117,7 @@ impl Machine {
             // and may write to them.
             for disk in machine.directories.values_mut() {
                 *disk = disk.fork();
-                disk.crash(crash, random.u64(..));
+                disk.crash(crash, random.next_u64());
             }
         });
     }

@@ -61,7 +61,7 @@ impl Process {
     }
 
     pub(crate) fn fill_random(&self, bytes: &mut [u8]) {
-        self.world.lock().random.fill(bytes);
+        bytes.copy_from_slice(&self.world.lock().random.noise(bytes.len()));
     }
 
     pub(crate) fn unix_time(&self) -> Duration {
@@ -107,7 +107,7 @@ impl Process {
     pub(crate) async fn disk_latency(&self) {
         let latency_ms = {
             let random = &mut self.world.lock().random;
-            if random.u8(..50) == 0 { random.u64(..40) } else { random.u64(1..4) }
+            if random.below(50) == 0 { random.below(40) } else { random.between(1, 3) }
         };
         let delay = self.world.lock().machine(self.address).disk_delay;
         sleep(Duration::from_millis(latency_ms) + delay).await;
@@ -154,7 +154,7 @@ impl Process {
 
         let [(client, near), (server, far)] = std::array::from_fn(|_| duplex(SOCKET_BUFFER_BYTES));
         let mut state = self.world.lock();
-        let from = SocketAddr::new(self.address, state.random.u16(32_768..));
+        let from = SocketAddr::new(self.address, state.random.between(32_768, 65_535) as u16);
         let listener = state.machine(target.ip()).ports.get(&target.port()).cloned();
         if self.has_crashed(&mut state)
             || state.firewall.contains_key(&ends)
@@ -233,7 +233,7 @@ impl Connection {
     ) -> io::Result<(Instant, Vec<u8>)> {
         let is_slow = self.world.lock().limits(direction).bytes_per_s.is_some();
         // Occasionally send a short packet, so that frames are split at arbitrary bytes.
-        let max_bytes = match self.world.lock().random.u64(..1024) {
+        let max_bytes = match self.world.lock().random.below(1024) {
             short @ 1..32 => short,
             _ if is_slow => SLOW_PACKET_BYTES as u64,
             _ => MAX_PACKET_BYTES as u64,

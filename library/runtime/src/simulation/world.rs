@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tenure_disk::MemoryDisk;
 use tenure_net::socket::Incoming;
+use tenure_random::Random;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
@@ -20,7 +21,7 @@ pub(super) struct World {
 }
 
 pub(super) struct State {
-    pub(super) random: fastrand::Rng,
+    pub(super) random: Random,
     pub(super) machines: BTreeMap<IpAddr, MachineState>,
     /// The pairs of machines that are partitioned from each other, each with the lower address
     /// first.
@@ -96,7 +97,7 @@ pub(super) struct MachineState {
 impl World {
     pub(super) fn new(seed: u64) -> World {
         let state = State {
-            random: fastrand::Rng::with_seed(seed),
+            random: Random::stream(seed, "simulated machines"),
             machines: BTreeMap::new(),
             cuts: BTreeSet::new(),
             link_faults: BTreeMap::new(),
@@ -183,7 +184,10 @@ impl State {
     pub(super) fn latency(&mut self, ends: [IpAddr; 2]) -> Duration {
         let [first, second] = ends.map(|end| self.machine(end).max_delay);
         let fixed = self.link_delay(ends);
-        fixed + Duration::from_millis(1 + self.random.u64(..=first.max(second).as_millis() as u64))
+        fixed
+            + Duration::from_millis(
+                1 + self.random.between(0, first.max(second).as_millis() as u64),
+            )
     }
 
     pub(super) fn trace_hash(&self) -> u64 {

@@ -4,7 +4,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use fastrand::Rng;
+use tenure_random::Random;
 use tenure_runtime::simulation::{Crash, Filter, LinkFault, LinkLimits};
 use tenure_runtime::testing::Cluster;
 use tenure_runtime::{Member, SessionId};
@@ -60,29 +60,31 @@ async fn write(clients: &mut Vec<Client>, process: &Process, duration: Duration)
 }
 
 /// Adds a fault to those in effect, or ends them all.
-async fn inject(cluster: &Cluster, processes: &mut [Process; 3], random: &mut Rng) {
-    let number = random.u8(..3);
+async fn inject(cluster: &Cluster, processes: &mut [Process; 3], random: &mut Random) {
+    let number = random.below(3) as u8;
     let machine = cluster.machine(number);
-    let peer = cluster.machine((number + random.u8(1..3)) % 3);
+    let peer = cluster.machine((number + random.between(1, 2) as u8) % 3);
     let world = cluster.simulation();
-    match random.u8(..11) {
+    match random.below(11) {
         0 | 1 => {
-            machine.crash(random.choice([Crash::Process, Crash::Power]).unwrap());
+            machine.crash(random.pick(&[Crash::Process, Crash::Power]));
             machine.set_disk_stalled(false);
-            sleep(Duration::from_millis(random.u64(..3000))).await;
+            sleep(Duration::from_millis(random.below(3000))).await;
             processes[usize::from(number)] = Process::start(cluster, number, GROUPS).await;
         }
         2 => cluster.isolate(number),
         3 => machine.reset_connections(),
         4 => machine.set_disk_stalled(true),
-        5 => machine.set_max_delay(Duration::from_millis(random.u64(..400))),
-        6 => world.set_firewall(&machine, &peer, random.choice([Filter::Drop, Filter::Reject])),
+        5 => machine.set_max_delay(Duration::from_millis(random.below(400))),
+        6 => {
+            world.set_firewall(&machine, &peer, Some(random.pick(&[Filter::Drop, Filter::Reject])));
+        }
         7 => {
             let faults = [LinkFault::Refused, LinkFault::Dropped, LinkFault::Stalled];
-            world.set_link_fault(&machine, &peer, random.choice(faults));
+            world.set_link_fault(&machine, &peer, Some(random.pick(&faults)));
         }
         8 => {
-            let bytes_per_s = NonZeroU64::new(random.u64(1000..20_000));
+            let bytes_per_s = NonZeroU64::new(random.between(1000, 20_000));
             let limits = LinkLimits { bytes_per_s, max_packet_bytes: None };
             world.set_link_limits(&machine, &peer, limits);
         }
@@ -106,7 +108,7 @@ fn end_faults(cluster: &Cluster) {
 }
 
 async fn play(seed: u64) {
-    let mut random = Rng::with_seed(seed);
+    let mut random = Random::stream(seed, "group faults");
     let cluster = Cluster::new(seed, 3);
     let mut processes = Process::start_all(&cluster, GROUPS).await;
     let spread = processes.each_ref().map(Process::led_groups);
@@ -117,8 +119,8 @@ async fn play(seed: u64) {
     }
     for _ in 0..FAULTS {
         inject(&cluster, &mut processes, &mut random).await;
-        let duration = Duration::from_millis(random.u64(50..4000));
-        write(&mut clients, &processes[random.usize(..3)], duration).await;
+        let duration = Duration::from_millis(random.between(50, 4000));
+        write(&mut clients, &processes[random.below(3) as usize], duration).await;
     }
 
     end_faults(&cluster);
