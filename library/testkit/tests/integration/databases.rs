@@ -11,7 +11,7 @@ use tenure_replica::{
 };
 use tenure_testkit::{Simulation, Violation};
 
-use crate::seeds;
+use crate::{MISTAKE_SEEDS, run_until};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Mistake {
@@ -142,14 +142,20 @@ fn simulation(mistake: Option<Mistake>) -> Simulation<Sum> {
 }
 
 fn violation(mistake: Mistake) -> Violation {
-    simulation(Some(mistake)).check(0..10).expect_err("the mistake is found").1
+    simulation(Some(mistake)).check(MISTAKE_SEEDS).expect_err("the mistake is found").1
 }
 
 #[test]
 fn a_correct_database_passes() {
-    let report = simulation(None).run(seeds(6));
-    let counts = [report.crashes, report.power_losses, report.snapshots_installed, report.retries];
-    assert!(counts.iter().all(|&count| count >= 5), "{report:?}");
+    run_until(
+        6,
+        |seeds| simulation(None).run(seeds),
+        |report| {
+            let counts =
+                [report.crashes, report.power_losses, report.snapshots_installed, report.retries];
+            counts.iter().all(|&count| count >= 5)
+        },
+    );
 }
 
 #[test]

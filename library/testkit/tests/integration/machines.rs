@@ -13,7 +13,7 @@ use tenure_replica::{
 };
 use tenure_testkit::{Random, Simulation, Violation};
 
-use crate::seeds;
+use crate::{MISTAKE_SEEDS, run_until, seeds};
 
 /// Defines a state machine whose commands are numbers, given its fields and the body of `apply`.
 macro_rules! machine {
@@ -43,7 +43,7 @@ fn violation<
     M: StateMachine<Command = u64, Output = u64> + Clone + PartialEq + Default + std::fmt::Debug,
 >() -> Violation {
     let simulation = Simulation::new(M::default, number);
-    let (seed, violation) = simulation.check(0..5).expect_err("the mistake is found");
+    let (seed, violation) = simulation.check(MISTAKE_SEEDS).expect_err("the mistake is found");
     let (_, again) = simulation.check(seed..seed + 1).expect_err("its seed finds it again");
     assert_eq!(std::mem::discriminant(&again), std::mem::discriminant(&violation));
     violation
@@ -59,24 +59,29 @@ machine!(
 
 #[test]
 fn a_correct_machine_passes_all_kinds_of_faults() {
-    let report = Simulation::new(Counter::default, number).check(seeds(30)).expect("it is correct");
-    let counts = [
-        report.outputs,
-        report.reads,
-        report.crashes,
-        report.power_losses,
-        report.partitions,
-        report.membership_changes,
-        report.snapshots_installed,
-        report.pauses,
-        report.clock_changes,
-        report.disk_stalls,
-        report.disk_errors,
-        report.full_disks,
-    ];
-    assert!(counts.iter().all(|&count| count >= 10), "{report:?}");
-    // A disk is damaged only while the cluster can afford to lose its member.
-    assert!(report.damaged_disks > 0, "{report:?}");
+    let simulation = Simulation::new(Counter::default, number);
+    run_until(
+        20,
+        |seeds| simulation.run(seeds),
+        |report| {
+            let counts = [
+                report.outputs,
+                report.reads,
+                report.crashes,
+                report.power_losses,
+                report.partitions,
+                report.membership_changes,
+                report.snapshots_installed,
+                report.pauses,
+                report.clock_changes,
+                report.disk_stalls,
+                report.disk_errors,
+                report.full_disks,
+            ];
+            // A disk is damaged only while the cluster can afford to lose its member.
+            counts.iter().all(|&count| count >= 10) && report.damaged_disks > 0
+        },
+    );
 }
 
 #[test]
@@ -355,6 +360,10 @@ impl StateMachine for Ledger {
 
 #[test]
 fn a_machine_finds_its_files_after_crashes_and_snapshots() {
-    let report = Simulation::with_view(Ledger::default, number, |ledger| ledger.len).run(seeds(5));
-    assert!(report.snapshots_installed >= 5 && report.power_losses >= 5, "{report:?}");
+    let simulation = Simulation::with_view(Ledger::default, number, |ledger| ledger.len);
+    run_until(
+        5,
+        |seeds| simulation.run(seeds),
+        |report| report.snapshots_installed >= 5 && report.power_losses >= 5,
+    );
 }

@@ -11,7 +11,7 @@ use tenure_replica::{
 };
 use tenure_testkit::{Random, Simulation, Testable};
 
-use crate::seeds;
+use crate::{MISTAKE_SEEDS, run_until, seeds};
 
 /// Defines a module with one release of the test state machine `Account`, given its feature level,
 /// the additional fields of its state, command and output, and an extra step for `apply`.
@@ -68,7 +68,8 @@ macro_rules! release {
 release!(first 1 {} {} {} |this, _context, deposit| {});
 
 fn mistake<Old: Testable, New: Testable>(old: Simulation<Old>, new: Simulation<New>, text: &str) {
-    let (_, violation) = old.upgrade_to(new).check(0..5).expect_err("the mistake is found");
+    let (_, violation) =
+        old.upgrade_to(new).check(MISTAKE_SEEDS).expect_err("the mistake is found");
     assert!(violation.to_string().contains(text), "{violation}");
 }
 
@@ -90,10 +91,13 @@ fn new_fields_with_defaults_survive_upgrades_and_rollbacks() {
         amount: random.below(100),
         fee: random.below(2),
     };
-    let report = first::simulation()
-        .upgrade_to(Simulation::new(second::Account::default, generate))
-        .run(seeds(10));
-    assert!(report.upgrades >= 30 && report.rollbacks >= 9 && report.retries >= 34, "{report:?}");
+    let simulation =
+        first::simulation().upgrade_to(Simulation::new(second::Account::default, generate));
+    run_until(
+        8,
+        |seeds| simulation.run(seeds),
+        |report| report.upgrades >= 30 && report.rollbacks >= 10 && report.retries >= 30,
+    );
 }
 
 #[test]

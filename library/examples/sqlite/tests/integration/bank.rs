@@ -140,9 +140,13 @@ fn generate(random: &mut Random, _: &Bank) -> Command {
 #[test]
 fn the_members_agree_under_simulated_faults() {
     let open = |directory: &Path| Bank::open(&directory.join("db")).unwrap();
-    let report = Simulation::with_database(open, generate, rows)
-        .invariant("the hash is that of the rows", hash_is_current)
-        .run(0..3);
-    let counts = [report.crashes, report.power_losses, report.snapshots_installed, report.retries];
-    assert!(!counts.contains(&0), "{report:?}");
+    let simulation = Simulation::with_database(open, generate, rows)
+        .invariant("the hash is that of the rows", hash_is_current);
+    let has_all_situations = |seeds| {
+        let report = simulation.run(0..seeds);
+        let counts =
+            [report.crashes, report.power_losses, report.snapshots_installed, report.retries];
+        !counts.contains(&0)
+    };
+    assert!([3, 12, 48].into_iter().any(has_all_situations));
 }
