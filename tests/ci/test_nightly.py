@@ -129,6 +129,14 @@ def test_a_pass_counts_only_for_its_settings(repository):
     assert repository.commands("--tier", "release", "fuzz") == ["fuzz/run [3600]"]
 
 
+def test_a_pass_of_an_earlier_night_counts_only_for_the_release_tier(repository):
+    repository.commands("--tier", "release")
+    passed = repository.path / "target/nightly-passed"
+    passed.write_text(re.sub(r"(?m)^\d{4}", "2001", passed.read_text()))
+    assert repository.commands("--tier", "release") == []
+    assert repository.commands() == NIGHTLY
+
+
 def test_a_pass_counts_only_for_its_commit(repository):
     repository.commands()
     repository.commit()
