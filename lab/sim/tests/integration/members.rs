@@ -3,7 +3,7 @@
 //! numbers from `docs/internals/behaviours.md`. The checkers verify that no rule is broken; each
 //! test checks that its scenario has occurred.
 
-use tenure_sim::{Mark, Plan, Report};
+use tenure_sim::{FaultPlan, Mark, Plan, Report};
 
 use crate::search::reach;
 
@@ -69,13 +69,17 @@ fn c4_a_removed_member_stops_and_does_not_disrupt() {
 #[test]
 fn c5_cluster_stays_available_during_membership_changes() {
     let marks = [Mark::Joint, Mark::ReadCompleted];
-    let reports = changing(&marks, |plan| {
-        let member_change_us = plan.cluster.faults.member_change_us;
+    let reports = reach(&marks, |seed| {
+        let mut plan = Plan::typical(seed);
+        plan.faults_us = 10_000_000;
+        plan.cluster.spares = 2;
         plan.cluster.faults =
-            tenure_sim::FaultPlan { member_change_us, ..tenure_sim::FaultPlan::default() };
+            FaultPlan { member_change_us: Some(1_000_000), ..FaultPlan::default() };
+        plan
     });
+    let operations: u64 = reports.iter().map(|report| report.operations).sum();
     let completed: u64 = reports.iter().map(|report| report.completed).sum();
-    assert!(completed > 33 * reports.len() as u64, "only {completed} operations were answered");
+    assert!(2 * completed > operations, "only {completed} of {operations} operations completed");
 }
 
 #[test]
