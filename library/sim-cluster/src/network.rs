@@ -23,6 +23,14 @@ use self::bottleneck::Bottleneck;
 pub(crate) use self::cut::Cut;
 use crate::plan::{Disturbance, NetworkPlan};
 
+/// A machine that relays a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Relay {
+    pub(crate) machine: usize,
+    /// The earliest time at which its process can forward the message, in microseconds.
+    pub(crate) ready_us: u64,
+}
+
 /// The outcome of transmitting a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Delivery {
@@ -197,7 +205,7 @@ impl Network {
         &mut self,
         now_us: u64,
         way: LaneId,
-        relay: Option<usize>,
+        relay: Option<Relay>,
     ) -> Option<Departure> {
         let link = self.at(way);
         link.is_busy = false;
@@ -205,7 +213,8 @@ impl Network {
         let message = link.lane.pop()?;
         link.is_busy = true;
         let wire_us = if way.is_bulk { self.wire_us(&message) } else { 0 };
-        let passed_us = self.pass_bottlenecks(now_us, way, relay, message.size_bytes());
+        let passed_us =
+            self.pass_bottlenecks(now_us, way, relay.map(|it| it.machine), message.size_bytes());
         let left_us = (now_us + wire_us).max(passed_us.unwrap_or(now_us));
         let next_us = if way.is_bulk { left_us } else { now_us };
         let is_relayed = relay.is_some();
@@ -214,7 +223,8 @@ impl Network {
             Delivery::Lost
         } else {
             let detour_us = if is_relayed { self.plan.round_trip_us() / 2 } else { 0 };
-            let at_us = self.arrival_us(way, left_us) + detour_us;
+            let forwarded_us = left_us.max(relay.map_or(0, |it| it.ready_us));
+            let at_us = self.arrival_us(way, forwarded_us) + detour_us;
             self.last_arrival_us = self.last_arrival_us.max(at_us);
             let doubled = self.random.chance(self.plan.duplication_ppm);
             let again_at_us = doubled.then(|| at_us + delay_us(&self.plan, &mut self.random));

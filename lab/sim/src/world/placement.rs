@@ -144,7 +144,7 @@ impl PlacementTest {
                 slow_down_all(world, Some(slowdown), None);
                 Stage::AllSlow
             }
-            // A paused relay forwards nothing, so no other member would be a better leader.
+            // All messages wait for a slow relay, so no other member would be a better leader.
             Stage::AllSlow if slowdown == Slowdown::Cpu && is_relay(world, self.favourite) => {
                 return skip(world, "the slow leader is the only relay");
             }

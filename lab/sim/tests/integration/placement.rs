@@ -26,7 +26,7 @@ fn leadership_moves_for_a_priority_a_slow_member_and_a_black_hole() {
     });
 }
 
-/// The successor of such a leader cannot replicate through it, and rightly hands leadership back.
+/// Any other leader would replicate through it, and be no faster.
 #[test]
 fn a_slow_leader_that_is_the_only_relay_need_not_move() {
     let skipped = Verdict::Skipped("the slow leader is the only relay");

@@ -56,6 +56,8 @@ pub(super) struct FaultState {
     pub(super) extra_sync_us: u64,
     /// Whether an `Event::Throttle` is scheduled.
     pub(super) is_throttled: bool,
+    /// The time until which the process waits for a CPU, in microseconds.
+    pub(super) throttled_until_us: u64,
     /// The simulated time until which the log's disk stalls. A log job that begins earlier does not
     /// finish before this time.
     pub(super) log_stalled_until_us: u64,

@@ -7,7 +7,7 @@ use super::event::{Event, Input};
 use super::member::machine_of;
 use super::{Cluster, Workload};
 use crate::hosted::AnyReplica;
-use crate::network::{Delivery, Departure, LaneId};
+use crate::network::{Delivery, Departure, LaneId, Relay};
 use crate::observation::{Observation, Sending};
 
 /// The number of extra times that a member crashes right after forwarding a request for a
@@ -99,8 +99,12 @@ impl<W: Workload> Cluster<W> {
 
     /// Returns the member that relays from the machine `from` to the machine `to`, if one does.
     pub(super) fn relay(&self, from: usize, to: usize) -> Option<NodeId> {
-        let is_running =
-            |at: usize| self.members[at].process.is_some() && self.members[at].held.is_none();
+        // A relay that waits for a CPU forwards late, but loses nothing.
+        let is_running = |at: usize| {
+            let it = &self.members[at];
+            it.process.is_some()
+                && (it.held.is_none() || self.now_us <= it.faults.throttled_until_us)
+        };
         self.network.relay(self.now_us, (from, to), is_running).map(|at| self.members[at].id)
     }
 
@@ -108,7 +112,11 @@ impl<W: Workload> Cluster<W> {
     /// messages are scheduled for when it has finished.
     pub(super) fn depart(&mut self, way: LaneId) {
         let relay = self.relay(way.from, way.to);
-        while let Some(departure) = self.network.depart(self.now_us, way, relay.map(machine_of)) {
+        let detour = relay.map(machine_of).map(|machine| Relay {
+            machine,
+            ready_us: self.members[machine].faults.throttled_until_us,
+        });
+        while let Some(departure) = self.network.depart(self.now_us, way, detour) {
             let Departure { from, to, message, delivery, next_us } = departure;
             if self.plan.faults.replay_us.is_some() {
                 self.archive.keep(from, to, &message);

@@ -53,7 +53,11 @@ impl<W: Workload> Cluster<W> {
         faults.is_throttled = faults.slowdown == Some(Slowdown::Cpu);
         if faults.is_throttled {
             let period_us = self.plan.replica.raft.election_timeout_us / 10;
-            self.pause(member, period_us * 9 / 10);
+            let wait_us = period_us * 9 / 10;
+            if !self.members[member].is_paused() {
+                self.members[member].faults.throttled_until_us = self.now_us + wait_us;
+            }
+            self.pause(member, wait_us);
             self.add_in(period_us, Event::Throttle { member });
         }
     }
