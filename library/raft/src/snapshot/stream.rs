@@ -56,6 +56,8 @@ pub(crate) struct SnapshotStream {
     pub(crate) max_chunks: usize,
     /// Whether the last chunk has been sent.
     is_complete: bool,
+    /// Whether the chunk that was sent last had no data.
+    was_empty: bool,
     phase: Phase,
     asked_at: Time,
     /// The offset that the follower last reported as missing. Each chunk behind the lost one causes
@@ -74,6 +76,7 @@ impl SnapshotStream {
             bytes: 0,
             max_chunks: usize::MAX,
             is_complete: false,
+            was_empty: false,
             phase: Phase::NeedsProbe,
             asked_at: Time(0),
             last_missing: None,
@@ -125,15 +128,19 @@ impl SnapshotStream {
         self.bytes += bytes;
         self.chunks.push_back(Chunk { end: self.next_offset, bytes, sample });
         self.is_complete = chunk.done;
+        self.was_empty = bytes == 0;
     }
 
     /// Returns a probe: a chunk without data, to which the follower replies with its progress.
+    ///
+    /// An empty last chunk does not move the follower's offset, so no reply could show its loss. It
+    /// is therefore sent again in place of a probe.
     pub(crate) fn probe(&self) -> SnapshotChunk {
         SnapshotChunk {
             above: self.above,
             offset: self.next_offset,
             data: Bytes::new(),
-            done: false,
+            done: self.is_complete && self.was_empty,
         }
     }
 

@@ -106,6 +106,7 @@ transcripts! {
     a_server_outside_its_own_configuration_may_have_to_lead
     a_server_that_does_not_hear_the_leader_disturbs_nobody
     a_former_leader_waits_for_abandoned_chunks
+    a_lost_empty_last_chunk_is_sent_again
     a_restarted_snapshot_waits_for_abandoned_chunks
     a_snapshot_arrives_in_chunks
     a_slow_disk_is_asked_for_one_chunk_at_a_time
