@@ -142,6 +142,8 @@ async fn a_leader_is_not_blamed_for_the_disks_of_its_followers() {
 async fn a_stalled_leader_stays_if_nobody_else_can_be_elected() {
     let (cluster, members) = start().await;
     members[2].stop(None).await.unwrap();
+    // Until then, the other follower may still report that it reaches the stopped member.
+    sleep(Duration::from_secs(5)).await;
     limit_uplinks(&cluster, 1, BLACK_HOLE);
     assert_eq!(terms_during(&members[1], 1, 3000, 20_000).await, 0);
     assert!(members[1].leadership().borrow().is_leader);

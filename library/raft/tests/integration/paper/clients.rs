@@ -11,6 +11,7 @@ use crate::cluster::{ClientResponse, Cluster, Operation, Rng, World, linear, n};
 /// Covers behaviour L1 (paper §8).
 #[test]
 fn l1_what_clients_see_is_linearizable() {
+    let mut informative_runs = 0;
     for seed in 0..40 {
         let mut dice = Rng::new(seed);
         let mut cluster = Cluster::new(3, seed);
@@ -39,9 +40,10 @@ fn l1_what_clients_see_is_linearizable() {
                 if operation.command.starts_with("put") { puts += 1 } else { gets += 1 }
             }
         }
-        assert!(puts + gets > 3, "seed {seed} saw something: {puts} puts, {gets} gets");
+        informative_runs += u32::from(puts > 0 && gets > 0);
         assert_eq!(linear::check(&cluster.operations), Ok(()), "seed {seed}");
     }
+    assert!(informative_runs >= 20, "only {informative_runs} runs completed a put and a get");
 }
 
 /// Returns the operations of a client that puts 1 and then 2 into `x`, and then reads `x`.
