@@ -24,6 +24,11 @@ fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     plan.rules_off.push(Rule::Calm);
     // An operator's transfer to a stalled member delays renewals by an election timeout (ADR 44).
     plan.cluster.faults.transfer_us = None;
+    // Some calm plans take two seconds to apply a command, which alone can delay a ping too long.
+    plan.cluster.mean_apply_us = 0;
+    // A ping may wait for an election when the stall ends, so the timeouts are the server's.
+    plan.cluster.replica.raft.election_timeout_us = 750_000;
+    plan.cluster.replica.raft.election_spread_us = 250_000;
     let mut run = Run::new(plan);
     for client in 0..3 {
         let action = ZooKeeperAction::Connect(TIMEOUT_MS);
