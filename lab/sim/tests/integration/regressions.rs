@@ -10,8 +10,8 @@ use std::rc::Rc;
 
 use tenure_replica::{Failure, MemberChange, PeerMessage};
 use tenure_sim::{
-    Activity, Fault, FaultPlan, Intervention, Mark, Observation, Plan, Report, Response, Run,
-    Verdict, Weights, machine_of,
+    Activity, Fault, FaultPlan, Intervention, Mark, MemberView, Observation, Plan, Report,
+    Response, Run, Verdict, Weights, machine_of,
 };
 use tenure_sim_cluster::Slowdown;
 
@@ -148,7 +148,7 @@ fn a_change_whose_response_waits_for_a_snapshot_may_time_out() {
         plan.cluster.other_catch_up_entries = 0;
         plan.cluster.replica.max_held_log_bytes = 0;
         let mut run = Run::new(plan);
-        let requester = play_until_last_change_is_sent(&mut run);
+        let Some(requester) = play_until_last_change_is_sent(&mut run) else { return false };
         // The requester misses the change's entry.
         let others = (0..3).filter(|&other| other != requester);
         let links: Vec<_> = others.map(|other| (other, requester)).collect();
@@ -160,22 +160,27 @@ fn a_change_whose_response_waits_for_a_snapshot_may_time_out() {
     });
 }
 
-/// Plays `run` until a follower has sent a change of its peer URL, and returns its machine.
-fn play_until_last_change_is_sent(run: &mut Run) -> usize {
-    let requester = Rc::new(Cell::new(None));
-    let listener = Rc::clone(&requester);
+/// Plays `run` until a follower has sent a change of its peer URL to a leader that will make it,
+/// and returns the follower's machine. Returns `None` if the run ends first.
+fn play_until_last_change_is_sent(run: &mut Run) -> Option<usize> {
+    let request = Rc::new(Cell::new(None));
+    let listener = Rc::clone(&request);
     run.listen(Box::new(move |_, observation| {
-        if let Observation::Sent { member, message: PeerMessage::ChangeMembers(sent), .. } =
+        if let Observation::Sent { member, to, message: PeerMessage::ChangeMembers(sent), .. } =
             observation
             && matches!(sent.change, MemberChange::Update { .. })
         {
-            listener.set(Some(machine_of(member.id())));
+            listener.set(Some((member.id(), *to)));
         }
     }));
-    loop {
-        assert!(run.step().unwrap(), "every run ends with such a change");
-        if let Some(machine) = requester.get() {
-            return machine;
+    while run.step().unwrap() {
+        let Some((from, to)) = request.take() else { continue };
+        let will_make_it = |member: &MemberView<'_>| {
+            member.id() == to && member.node().leader_id() == Some(to) && !member.is_transferring
+        };
+        if run.members().iter().any(will_make_it) {
+            return Some(machine_of(from));
         }
     }
+    None
 }
