@@ -167,11 +167,11 @@ impl Calm {
         })?;
         if is_deposed || self.has_snapshot {
             judge.skip(Rule::Calm, "a split vote or a late start leaves outcomes unknown");
-            return Ok(());
+        } else {
+            judge.require(Rule::Calm, unknown == 0, || {
+                format!("nothing went wrong, and {unknown} operations were not answered")
+            })?;
         }
-        judge.require(Rule::Calm, unknown == 0, || {
-            format!("nothing went wrong, and {unknown} operations were not answered")
-        })?;
         let longest_log = members.iter().map(|member| member.node().log().last_index().0).max();
         let work = WorkCounts {
             members: plan.cluster.members as u64,
