@@ -501,7 +501,10 @@ impl Run {
     /// The member responds when it has applied the change, which may reach it only in a snapshot.
     fn is_response_late(&self) -> bool {
         let world = &self.world;
-        let (Phase::Changing, Some((id, _))) = (self.phase, self.moved) else { return false };
+        if !matches!(self.phase, Phase::Changing) {
+            return false;
+        }
+        let Some((id, _)) = self.moved else { return false };
         let snapshot_us = MAX_CHECKPOINT_WAITS * quiescence::checkpoint_us(world);
         quiescence::has_moved(world, id)
             && snapshot_us > world.workload.plan.cluster.replica.request_timeout_us

@@ -83,8 +83,10 @@ impl Backup {
     /// Returns the injected fault (a wrong encryption key or a truncated upload), if any, that
     /// explains why a state that the backup lists failed to restore with `error`.
     fn excuse_for(&self, error: &ContinuousBackupError) -> Option<&'static str> {
+        if !matches!(error, ContinuousBackupError::Object { .. }) {
+            return None;
+        }
         self.excuse(&[Feature::DifferingKey, Feature::BucketTearing])
-            .filter(|_| matches!(error, ContinuousBackupError::Object { .. }))
     }
 
     async fn restore_listed(&self, view: &View<'_>, listed: Moment) -> Option<Restored> {
@@ -163,7 +165,7 @@ impl Backup {
         if result.is_err() && self.has_any(&[Feature::DeletedObjects]) {
             result = self.view_with_lost().await.restore(None, Target::Point(promise.point)).await;
         }
-        let excuse = self.excuse(&[Feature::DeletedObjects]).filter(|_| result.is_err());
+        let excuse = if result.is_err() { self.excuse(&[Feature::DeletedObjects]) } else { None };
         let is_stable = result.as_ref().is_ok_and(|it| it.state_hash == promise.state_hash);
         self.cluster.report.require_unless(
             excuse,
