@@ -37,7 +37,8 @@ def test_patroni_leaves_a_member_without_peers(sandbox):
     """The primary keeps its lock while each member in turn is cut off for the lease's TTL."""
     install_patroni()
     firewall = Firewall(sandbox)
-    cluster = firewall.start(Cluster(sandbox))
+    # Patroni uses the JSON gateway, whose calls are not refused by default.
+    cluster = firewall.start(Cluster(sandbox, 3, "--drain-without-leader=all"))
 
     def cut_off_each():
         for member in cluster.members:

@@ -20,7 +20,10 @@ def test_a_client_leaves_a_member_without_peers(sandbox, secure, library):
     command = library()
     programs.debian("openssl")
     firewall = Firewall(sandbox)
-    cluster = firewall.start(new_cluster(sandbox, secure))
+    cluster = new_cluster(sandbox, secure)
+    # By default, watches stay where they are, and only the Go client's calls are refused.
+    cluster.flags.append("--drain-without-leader=all")
+    firewall.start(cluster)
     env = enable_authentication(cluster) if secure else {}
 
     def cut_off(number):

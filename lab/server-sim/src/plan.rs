@@ -108,6 +108,9 @@ kinds! {
         EarlyCommit,
         /// Members without a leader keep their clients, as with `--drain-without-leader=false`.
         NoDraining,
+        /// Unfit members also end streams, as with `--drain-without-leader=all`, unless the plan has
+        /// `NoDraining`.
+        DrainedStreams,
         /// The members check their memory and files for corruption, as with `--corrupt-check-time`.
         /// Otherwise only a read or the rare default scrub notices a damaged value.
         CorruptCheck,
@@ -297,6 +300,7 @@ impl Feature {
             self,
             Self::EarlyCommit
                 | Self::NoDraining
+                | Self::DrainedStreams
                 | Self::CorruptCheck
                 | Self::LinearizableZnodeReads
                 | Self::RootPassword
@@ -317,6 +321,7 @@ impl Feature {
             | Self::Cache
             | Self::AuditLog
             | Self::NoDraining
+            | Self::DrainedStreams
             | Self::RootPassword
             | Self::Upgrade
             | Self::LateDeclarations
@@ -367,6 +372,7 @@ impl Feature {
             Self::DifferingSnapshots,
             Self::EarlyCommit,
             Self::NoDraining,
+            Self::DrainedStreams,
             Self::Placement,
             Self::DifferingKey,
             Self::DifferingRetention,

@@ -139,6 +139,7 @@ async fn bootstrap(
         Feature::OneWayLinks,
         Feature::EarlyCommit,
         Feature::NoDraining,
+        Feature::DrainedStreams,
         Feature::CorruptCheck,
     ] {
         cluster.uses(feature);

@@ -16,8 +16,8 @@ use tenure_runtime::NodeId;
 use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, SimulatedWorld};
 use tenure_server::activity::{AuditLog, RecordOptions};
 use tenure_server::{
-    AutoCompaction, BackupConfig, Config, EarlyCommit, Host, MemoryProbe, ServeError, StartError,
-    StopError, TlsProtocol, TlsSettings, serve,
+    AutoCompaction, BackupConfig, Config, Draining, EarlyCommit, Host, MemoryProbe, ServeError,
+    StartError, StopError, TlsProtocol, TlsSettings, serve,
 };
 use tenure_supervisor::{LocalFuture, SupervisorError, supervise};
 use tokio::sync::{mpsc, oneshot};
@@ -467,7 +467,13 @@ impl Server {
                 .then(|| ROOT.parse().expect("a password")),
             watch_progress_notify_interval: Duration::from_secs(1),
             imitates_next_release: self.is_upgraded.get(),
-            drain_without_leader: !self.plan.has(Feature::NoDraining),
+            drain_without_leader: if self.plan.has(Feature::NoDraining) {
+                Draining::Off
+            } else if self.plan.has(Feature::DrainedStreams) {
+                Draining::All
+            } else {
+                Draining::NewCalls
+            },
             peer_relay: !self.is_plain.get(),
             leader_placement: !self.is_plain.get(),
             early_commit: if self.is_plain.get() {
@@ -519,7 +525,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         heartbeat_interval_ms: 100,
         election_timeout_ms: 1000,
         leader_placement: true,
-        drain_without_leader: true,
+        drain_without_leader: Draining::NewCalls,
         early_commit: EarlyCommit::Auto,
         suspect_silent_leader: true,
         peer_relay: true,

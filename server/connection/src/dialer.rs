@@ -19,6 +19,9 @@ use tonic::transport::{Channel, Endpoint, Error, Uri};
 /// waiting lock request loses its position in the queue.
 pub const MIN_PING_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The user agent, by which a draining member knows that it may refuse a call: it will be retried.
+const USER_AGENT: &str = concat!("tenure/", env!("CARGO_PKG_VERSION"));
+
 /// A builder of the gRPC channel to one member.
 #[must_use]
 pub struct Dialer {
@@ -30,6 +33,7 @@ impl Dialer {
     /// Creates a dialer that connects to the address of `endpoint`, with its timeouts and its other
     /// settings.
     pub fn new(endpoint: Endpoint) -> Dialer {
+        let endpoint = endpoint.user_agent(USER_AGENT).expect("it is a valid header value");
         Dialer { endpoint, connector: None }
     }
 

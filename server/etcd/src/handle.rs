@@ -45,6 +45,11 @@ impl Handle {
         Handle { service: self.service.with_caller(caller), metrics: self.metrics.clone() }
     }
 
+    /// Returns a handle whose requests are refused while the member drains.
+    pub(crate) fn steered(&self) -> Handle {
+        Handle { service: self.service.clone().steered(), metrics: self.metrics.clone() }
+    }
+
     pub(crate) fn permit(&self, state: &Snapshot, access: Access<'_>) -> Result<(), Status> {
         self.service.permit(state, access).map_err(to_status)
     }

@@ -6,17 +6,14 @@ use tenure_service::activity::Class;
 
 /// The full name of the gRPC service for watches.
 pub(crate) const WATCH: &str = "etcdserverpb.Watch";
+/// The path of the only method of that service.
+pub(crate) const WATCH_STREAM: &str = "/etcdserverpb.Watch/Watch";
 /// The path of `LeaseKeepAlive`, which takes a stream of requests.
 pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// Whether `path` names a stream that would stay open and silent without a leader.
 pub(crate) fn is_leader_stream(path: &str) -> bool {
-    matches!(
-        path,
-        "/etcdserverpb.Watch/Watch"
-            | "/etcdserverpb.Lease/LeaseKeepAlive"
-            | "/v3electionpb.Election/Observe"
-    )
+    matches!(path, WATCH_STREAM | KEEP_ALIVE | "/v3electionpb.Election/Observe")
 }
 
 /// The access rule of a method: the callers that may use it while authentication is enabled.

@@ -13,7 +13,7 @@ use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::data_dir::{CHECKPOINT_DIR, LOG_DIR, MEMBER_DIR};
 use tenure_runtime::{EarlyCommit, Host, Options, OptionsError};
 use tenure_service::activity::RecordOptions;
-use tenure_service::{AutoCompaction, Jwt, JwtSettings, MemoryProbe, RootPassword};
+use tenure_service::{AutoCompaction, Draining, Jwt, JwtSettings, MemoryProbe, RootPassword};
 use tenure_zookeeper::{Address, ClientAuth, Scheme};
 
 use crate::flag_names::{FLAG_NAMES, TLS_FLAG_NAMES};
@@ -82,8 +82,8 @@ pub struct Config {
     pub initial_election_tick_advance: bool,
     /// Whether leadership moves automatically, by measured latencies and election priorities.
     pub leader_placement: bool,
-    /// Whether a member that has lost its leader sends its clients to other members.
-    pub drain_without_leader: bool,
+    /// The calls that a member steers to other members while it cannot serve them.
+    pub drain_without_leader: Draining,
     /// The conditions under which followers commit without waiting for the leader.
     pub early_commit: EarlyCommit,
     /// The maximum size of a request, in bytes.
@@ -469,7 +469,7 @@ impl Config {
         tenure_service::Options {
             max_connections,
             max_request_bytes: self.max_request_bytes,
-            drain_without_leader: self.drain_without_leader,
+            draining: self.drain_without_leader,
             max_txn_ops: self.max_txn_ops,
             memory_budget_bytes: self.memory_budget_bytes,
             memory_probe: self.memory_probe.clone(),

@@ -30,8 +30,7 @@ pub enum Error {
     /// timed out.
     #[error("canceled")]
     Canceled,
-    /// The member has begun to [drain](crate::LeaderLoss) while the client was waiting for a lock.
-    /// The client keeps its position in the queue, and should repeat the request elsewhere.
+    /// The member has ended a stream because it [drains](crate::Draining::All).
     #[error("the member is draining")]
     Draining,
     /// The client's lease expired while the client was waiting for a lock.

@@ -26,7 +26,7 @@ pub mod watch;
 pub use auth::jwt::{Jwt, JwtSettings, SignMethod};
 pub use auth::passwords::RootPassword;
 pub use error::{AuthError, Error, Limit};
-pub use member::leader_loss::LeaderLoss;
+pub use member::fitness::{Draining, Fitness};
 pub use member::no_space_alarm::NoSpaceAlarm;
 pub use member::tree_feed::TreeUpdate;
 pub use member::value_reader::ValueReader;

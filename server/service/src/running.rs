@@ -25,7 +25,7 @@ use crate::auth::passwords::{Passwords, RootPassword};
 use crate::auth::tokens::AcceptedTokens;
 use crate::error::Limit;
 use crate::member::compaction_hashes::CompactionHashes;
-use crate::member::leader_loss::LeaderLoss;
+use crate::member::fitness::{Draining, Fitness};
 use crate::member::lease_ids::LeaseIds;
 use crate::member::no_space_alarm::NoSpaceAlarm;
 use crate::member::published_state::PublishedState;
@@ -56,8 +56,8 @@ pub struct Options {
     pub max_txn_ops: usize,
     /// The member's election timeout, from which the minimum lease TTL is derived.
     pub election_timeout: Duration,
-    /// Whether the member sends its clients away after three election timeouts without a leader.
-    pub drain_without_leader: bool,
+    /// The calls that the member steers to other members while it cannot serve them.
+    pub draining: Draining,
     /// The memory that this member may use, in bytes; `None` for no limit. Two thirds are for the
     /// store's in-memory index, up to an eighth for clients' connections and requests, and up to a
     /// thirty-second for the value cache.
@@ -97,7 +97,7 @@ impl Default for Options {
             max_request_bytes: 3 << 19,
             max_txn_ops: 128,
             election_timeout: Duration::from_secs(1),
-            drain_without_leader: true,
+            draining: Draining::NewCalls,
             memory_budget_bytes: None,
             memory_probe: None,
             auto_compaction: AutoCompaction::Off,
@@ -184,7 +184,7 @@ impl Running {
             limits: Limits { max_txn_ops: options.max_txn_ops },
             max_request_bytes: options.max_request_bytes,
             leadership: member.leadership(),
-            leader_loss: detect_leader_loss(&member, &options, &mut tasks),
+            fitness: detect_unfitness(&member, &options, &mut tasks),
             state,
             reads: ReadBatches::new(),
             renewals: renewals::start(
@@ -301,18 +301,11 @@ fn spawn_maintenance(
     tasks.spawn(auto_compaction::run(service.clone(), options.auto_compaction));
 }
 
-fn detect_leader_loss(
-    member: &Member<Kv>,
-    options: &Options,
-    tasks: &mut JoinSet<()>,
-) -> LeaderLoss {
-    let (leader_loss, detection) = LeaderLoss::new(
-        member.leadership(),
-        options.election_timeout,
-        options.drain_without_leader,
-    );
+fn detect_unfitness(member: &Member<Kv>, options: &Options, tasks: &mut JoinSet<()>) -> Fitness {
+    let (fitness, detection) =
+        Fitness::new(member.leadership(), options.election_timeout, options.draining);
     tasks.spawn(detection);
-    leader_loss
+    fitness
 }
 
 /// Whether the member starts with all changes to users in its own log already applied.

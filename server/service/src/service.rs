@@ -23,7 +23,7 @@ use crate::auth::passwords::Passwords;
 use crate::auth::tokens::AcceptedTokens;
 use crate::error::{Error, Limit};
 use crate::member::compaction_hashes::CompactionHashes;
-use crate::member::leader_loss::LeaderLoss;
+use crate::member::fitness::Fitness;
 use crate::member::lease_ids::LeaseIds;
 use crate::member::no_space_alarm::NoSpaceAlarm;
 use crate::member::published_state::PublishedState;
@@ -43,8 +43,8 @@ pub struct Service {
     pub(crate) shared: Arc<Shared>,
     /// The caller on whose behalf requests are made; `None` if the client has not authenticated.
     caller: Option<Arc<Caller>>,
-    /// Whether requests wait for a leader even while the member drains.
-    pub(crate) ignores_draining: bool,
+    /// Whether requests are refused while the member drains. Otherwise they wait.
+    pub(crate) is_steered: bool,
 }
 
 /// The settings and components that all clones of a [`Service`] share.
@@ -53,7 +53,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) max_request_bytes: usize,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) leader_loss: LeaderLoss,
+    pub(crate) fitness: Fitness,
     pub(crate) state: PublishedState,
     pub(crate) reads: ReadBatches,
     pub(crate) renewals: mpsc::Sender<Renewal>,
@@ -133,7 +133,7 @@ pub struct Executed<T> {
 
 impl Service {
     pub(crate) fn new(shared: Shared) -> Service {
-        Service { shared: Arc::new(shared), caller: None, ignores_draining: false }
+        Service { shared: Arc::new(shared), caller: None, is_steered: false }
     }
 
     // ---- Callers --------------------------------------------------------------------------------
@@ -141,7 +141,7 @@ impl Service {
     /// Returns a handle to the same service that makes requests on behalf of `caller`.
     #[must_use]
     pub fn with_caller(&self, caller: Option<Arc<Caller>>) -> Service {
-        Service { shared: self.shared.clone(), caller, ignores_draining: self.ignores_draining }
+        Service { shared: self.shared.clone(), caller, is_steered: self.is_steered }
     }
 
     /// Returns a handle whose caller is the member itself, which has all permissions.

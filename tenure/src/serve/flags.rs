@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use tenure_ctl::boolean::GoBool;
-use tenure_server::{Config, ConfigError, EarlyCommit, MemoryProbe, RootPassword, Url};
+use tenure_server::{Config, ConfigError, Draining, EarlyCommit, MemoryProbe, RootPassword, Url};
 
 use super::auth_token::AuthToken;
 use super::backup::BackupArguments;
@@ -132,11 +132,12 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     #[arg(help_heading = "Replication")]
     leader_placement: bool,
-    /// After three election timeouts without a leader, end watches and refuse the requests that
-    /// need a leader, so that clients move to other members. If false, they wait, as with etcd
-    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    /// Steer clients to other members while this one has no leader, or lags behind it: `true` for
+    /// the new calls of clients that retry them, `all` to end watches too and refuse every client,
+    /// or `false` to let all calls wait, as with etcd
+    #[arg(long, value_name = "WHAT", default_value = "true", value_parser = parse_draining)]
     #[arg(help_heading = "Replication")]
-    drain_without_leader: bool,
+    drain_without_leader: Draining,
     /// Let followers serve writes and reads in one round trip instead of two: `off`, `always`, or
     /// `auto` for where a round trip takes longer than an fsync. The leader's setting applies
     #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = parse_early_commit)]
@@ -280,6 +281,15 @@ pub(crate) struct ServeArguments {
     /// The parser's warnings, to be logged when the log is set up.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
+}
+
+fn parse_draining(text: &str) -> Result<Draining, &'static str> {
+    match text {
+        "false" => Ok(Draining::Off),
+        "true" => Ok(Draining::NewCalls),
+        "all" => Ok(Draining::All),
+        _ => Err("expected true, all or false"),
+    }
 }
 
 fn parse_early_commit(text: &str) -> Result<EarlyCommit, &'static str> {

@@ -8,6 +8,7 @@ use h2::client::SendRequest;
 use h2::{Reason, RecvStream};
 use http::{Request, Response};
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
+use tenure_server::{Config, Draining};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -51,8 +52,8 @@ async fn await_health(port: u16, expected: u8) {
 }
 
 /// Returns a cluster of which only the first member runs, and that member's client port.
-async fn draining() -> (Cluster, u16) {
-    let mut cluster = Cluster::in_process(3, |_| ()).await;
+async fn draining(configure: fn(&mut Config)) -> (Cluster, u16) {
+    let mut cluster = Cluster::in_process(3, configure).await;
     let port = cluster.members[0].client_port;
     cluster.members[1..].iter_mut().for_each(Member::kill);
     await_health(port, NOT_SERVING).await;
@@ -60,8 +61,29 @@ async fn draining() -> (Cluster, u16) {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_write_is_refused_at_once_in_the_form_that_its_client_retries() {
-    let (mut cluster, port) = draining().await;
+async fn by_default_a_call_waits_unless_its_client_retries_a_refusal() {
+    let (mut cluster, port) = draining(|_| ()).await;
+    let put = framed(&PutRequest { key: "k".into(), ..PutRequest::default() });
+    let put_as = async |headers: &[(&str, &str)]| {
+        let response =
+            call(&connect(port).await, PUT, headers, put.clone()).await.expect("no reset");
+        Status::from_header_map(response.headers()).map(|status| status.message().to_owned())
+    };
+    let go = put_as(&[("user-agent", "grpc-go/1"), ("client-api-version", "3.7")]).await;
+    assert_eq!(go.as_deref(), Some("there is no connection available"));
+    assert_eq!(put_as(&[("user-agent", "tenure/1")]).await.as_deref(), Some(NO_LEADER));
+    let restart = async {
+        sleep(Duration::from_secs(2)).await;
+        cluster.start().await;
+    };
+    let (unknown, java, ()) =
+        tokio::join!(put_as(&[]), put_as(&[("user-agent", "grpc-java-netty/1")]), restart);
+    assert_eq!((unknown, java), (None, None));
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn with_the_flag_every_write_is_refused_in_the_form_that_its_client_retries() {
+    let (mut cluster, port) = draining(|config| config.drain_without_leader = Draining::All).await;
     let go = [("user-agent", "grpc-go/1"), ("client-api-version", "3.7"), ("hasleader", "true")];
     let cases: [(&[_], _); 4] = [
         (&[], Ok(NO_LEADER)),
@@ -87,7 +109,7 @@ async fn a_write_is_refused_at_once_in_the_form_that_its_client_retries() {
 
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn calls_that_need_no_leader_are_served_and_keep_their_connection() {
-    let (_cluster, port) = draining().await;
+    let (_cluster, port) = draining(|_| ()).await;
     let connection = connect(port).await;
     let range = RangeRequest { key: "k".into(), serializable: true, ..RangeRequest::default() };
     for (path, message) in [
@@ -104,7 +126,7 @@ async fn calls_that_need_no_leader_are_served_and_keep_their_connection() {
 
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn the_handshake_is_delayed_but_not_refused() {
-    let (_cluster, port) = draining().await;
+    let (_cluster, port) = draining(|_| ()).await;
     let began = Instant::now();
     let mut stream = dial(port).await.expect("the member listens");
     let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";

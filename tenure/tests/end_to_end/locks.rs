@@ -300,7 +300,7 @@ async fn when_a_leaders_lease_expires_the_next_candidate_leads() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_waiter_is_sent_away_by_a_draining_member_and_keeps_its_position() {
+async fn a_waiter_gets_the_lock_after_a_loss_of_the_quorum() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;
     let port = cluster.members[0].client_port;
     let client = cluster.members[0].client();
@@ -310,10 +310,9 @@ async fn a_waiter_is_sent_away_by_a_draining_member_and_keeps_its_position() {
     let waiter = tokio::spawn(lock(port, "l", second));
     eventually("it waits", async || (claims(&client, "l").await == 2).then_some(())).await;
     cluster.members[1..].iter_mut().for_each(crate::cluster::Member::kill);
-    eventually("it ends", async || waiter.is_finished().then_some(())).await;
-    assert_eq!(waiter.await.expect("no panic").expect_err("no lock").code(), Code::Unavailable);
+    tokio::time::sleep(Duration::from_secs(30)).await;
     cluster.start().await;
     assert_eq!(claims(&client, "l").await, 2);
     unlock(port, &held).await.expect("it is released");
-    lock(cluster.members[1].client_port, "l", second).await.expect("the lock");
+    waiter.await.expect("no panic").expect("the lock");
 }

@@ -28,7 +28,9 @@ async fn local_reads(member: &Member) -> Vec<Option<Status>> {
 
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_lone_member_refuses_reads_backups_and_watches_until_caught_up() {
-    let mut cluster = Cluster::in_process(3, |config| config.drain_without_leader = false).await;
+    let mut cluster =
+        Cluster::in_process(3, |config| config.drain_without_leader = tenure_server::Draining::Off)
+            .await;
     let client = cluster.members[0].client();
     eventually("a put", async || client.put("k", "v").await.ok()).await;
     cluster.members.iter_mut().for_each(Member::kill);

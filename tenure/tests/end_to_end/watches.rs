@@ -5,6 +5,7 @@ use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
 use tenure_api::pb::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use tenure_server::Draining;
 use tokio::sync::mpsc;
 use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
@@ -208,8 +209,8 @@ async fn streams_end_with_a_status_when_their_member_stops() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn without_draining_only_a_stream_that_requires_a_leader_ends() {
-    let mut cluster = Cluster::in_process(3, |config| config.drain_without_leader = false).await;
+async fn only_a_stream_that_requires_a_leader_ends_without_one() {
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let port = cluster.members[0].client_port;
     let mut patient = Watcher::open(port).await.expect("a stream");
     patient.create(prefix("w", 0));
@@ -230,6 +231,28 @@ async fn without_draining_only_a_stream_that_requires_a_leader_ends() {
     cluster.start().await;
     let put = put_again(&cluster.members[1].client(), "w/a").await;
     assert_eq!(revision(&patient.expect().await), put);
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_drained_stream_ends_after_the_progress_of_each_watch() {
+    let mut cluster =
+        Cluster::in_process(3, |config| config.drain_without_leader = Draining::All).await;
+    let mut watcher = Watcher::open(cluster.members[0].client_port).await.expect("a stream");
+    // These are more responses than the stream's channel holds.
+    for _ in 0..40 {
+        watcher.create(prefix("idle", 0));
+        assert!(watcher.expect().await.created);
+    }
+    let last = put_again(&cluster.members[0].client(), "other").await;
+    for position in [1, 2] {
+        cluster.members[position].kill();
+    }
+    for watch_id in 0..40 {
+        let progress = watcher.expect().await;
+        assert_eq!(progress.watch_id, watch_id);
+        assert_eq!(progress.header.expect("a header").revision, last);
+    }
+    assert_eq!(watcher.next().await.expect_err("it ends").code(), Code::Unavailable);
 }
 
 /// Retries a put until it is acknowledged, and returns its revision.

@@ -1,5 +1,5 @@
-//! Cancels a call at its deadline (`grpc-timeout`), and a stream when this member has lost its
-//! leader, so that the client moves to another member.
+//! Cancels a call at its deadline (`grpc-timeout`), and a stream that requires a leader when this
+//! member has lost its leader. With `Draining::All`, an unfit member also cancels other streams.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -12,13 +12,13 @@ use axum::body::{Bytes, HttpBody};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Frame;
 use tenure_api::ApiError;
-use tenure_service::LeaderLoss;
+use tenure_service::{Draining, Fitness};
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 use tonic::body::Body;
 use tonic::{Status, Streaming};
 
 use crate::grpc::framing::Messages;
-use crate::methods::is_leader_stream;
+use crate::methods::{WATCH_STREAM, is_leader_stream};
 
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -57,39 +57,60 @@ pub(crate) async fn refuse_stream<T>(mut requests: Streaming<T>, status: Status)
 /// The conditions under which a call is cancelled: a deadline, the loss of the leader, or both.
 pub(crate) struct Cancellation {
     deadline: Option<Instant>,
-    /// The detector, and the error with which the call then ends.
-    leader_loss: Option<(LeaderLoss, ApiError)>,
+    stream_end: Option<StreamEnd>,
+}
+
+/// The conditions under which a member that cannot serve ends a stream.
+struct StreamEnd {
+    fitness: Fitness,
+    requires_leader: bool,
+    ends_by_draining: bool,
+}
+
+impl StreamEnd {
+    /// The error of the stream. Clients resume after any `Unavailable` but `NoLeader`.
+    fn error(&self) -> ApiError {
+        if self.requires_leader { ApiError::NoLeader } else { ApiError::Draining }
+    }
+
+    async fn occurs(self) -> ApiError {
+        if self.ends_by_draining {
+            self.fitness.streams_end().await;
+        } else {
+            self.fitness.leader_lost().await;
+        }
+        self.error()
+    }
 }
 
 impl Cancellation {
-    /// Returns the conditions for a call with these headers, or `None` if it has neither.
-    /// `is_leader_stream` says whether the call is a stream that a draining member ends.
+    /// Returns the conditions for a call of the method at `path`, or `None` if it has none.
     ///
-    /// Fails if `grpc-timeout` is malformed, or if such a stream is opened while the member drains.
+    /// Fails if `grpc-timeout` is malformed, or if the call is a stream that would end at once.
     pub(crate) fn new(
         headers: &HeaderMap,
-        is_leader_stream: bool,
-        leader_loss: &LeaderLoss,
+        path: &str,
+        fitness: &Fitness,
     ) -> Result<Option<Cancellation>, Status> {
         let malformed = |text| Status::internal(format!("malformed grpc-timeout: {text:?}"));
         let timeout =
             headers.get(GRPC_TIMEOUT).map(|text| parse(text).ok_or_else(|| malformed(text)));
         let deadline = timeout.transpose()?.and_then(|timeout| Instant::now().checked_add(timeout));
-        // Clients resume a watch after any `Unavailable` but `NoLeader`.
-        let error = if requires_leader(headers) {
-            Some(ApiError::NoLeader)
-        } else {
-            (is_leader_stream && leader_loss.drains()).then_some(ApiError::Draining)
-        };
-        if let Some(error) = error
-            && is_leader_stream
-            && leader_loss.is_draining()
+        let requires_leader = requires_leader(headers);
+        let ends_by_draining = fitness.draining() == Draining::All && is_leader_stream(path);
+        let mut stream_end = (requires_leader || ends_by_draining).then(|| StreamEnd {
+            fitness: fitness.clone(),
+            requires_leader,
+            ends_by_draining,
+        });
+        if let Some(end) = stream_end.as_ref().filter(|_| ends_by_draining && fitness.is_draining())
         {
-            return Err(error.into());
+            return Err(end.error().into());
         }
-        let leader_loss = error.map(|error| (leader_loss.clone(), error));
-        Ok((deadline.is_some() || error.is_some())
-            .then_some(Cancellation { deadline, leader_loss }))
+        // A watch stream ends itself, after it has reported the progress of its watches.
+        stream_end.take_if(|_| ends_by_draining && path == WATCH_STREAM);
+        Ok((deadline.is_some() || stream_end.is_some())
+            .then_some(Cancellation { deadline, stream_end }))
     }
 
     /// Awaits a response until the call's deadline, and wraps its body so that the deadline or the
@@ -114,6 +135,11 @@ impl Cancellation {
             })
         })
     }
+}
+
+/// Returns the time for which the client of a new call waits, if it has a deadline.
+pub(crate) fn call_timeout(headers: &HeaderMap) -> Option<Duration> {
+    parse(headers.get(GRPC_TIMEOUT)?)
 }
 
 /// Returns the status that a Go server sends when a request's deadline has passed.
@@ -167,11 +193,8 @@ impl Cancellable {
         if self.messages.is_incomplete() {
             return Poll::Pending;
         }
-        if let Some((loss, error)) = self.cancellation.leader_loss.take() {
-            self.leader_lost = Some(Box::pin(async move {
-                loss.occurs().await;
-                error
-            }));
+        if let Some(end) = self.cancellation.stream_end.take() {
+            self.leader_lost = Some(Box::pin(end.occurs()));
         }
         let Some(lost) = &mut self.leader_lost else { return Poll::Pending };
         lost.as_mut().poll(cx).map(Status::from)
@@ -265,14 +288,15 @@ mod tests {
     /// Starts a call with the given header. Returns a sender that sets the leadership, a sender for
     /// the response's data, and the response body.
     async fn call(
+        draining: Draining,
         name: HeaderName,
         value: &'static str,
     ) -> (watch::Sender<Leadership>, Sender<Result<Bytes, Status>>, Body) {
         let (leader, leadership) = watch::channel(leadership(1));
         let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
-        let (leader_loss, detection) = LeaderLoss::new(leadership, GRACE_PERIOD / 3, true);
+        let (fitness, detection) = Fitness::new(leadership, GRACE_PERIOD / 3, draining);
         tokio::spawn(detection);
-        let cancellation = Cancellation::new(&headers, true, &leader_loss);
+        let cancellation = Cancellation::new(&headers, crate::methods::KEEP_ALIVE, &fitness);
         let (sender, data) = channel(4);
         let response =
             Response::new(Body::new(axum::body::Body::from_stream(ReceiverStream::new(data))));
@@ -313,7 +337,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_call_ends_at_the_client_deadline() {
         let cancellation =
-            Cancellation { deadline: Some(Instant::now() + GRACE_PERIOD), leader_loss: None };
+            Cancellation { deadline: Some(Instant::now() + GRACE_PERIOD), stream_end: None };
         let status = Status::from_header_map(cancellation.apply(pending()).await.headers())
             .expect("a status");
         assert_eq!(
@@ -324,12 +348,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_deadline_gives_trailers_between_messages_and_a_reset_within_one() {
-        let (_leader, sender, mut body) = call(GRPC_TIMEOUT, "50m").await;
+        let (_leader, sender, mut body) = call(Draining::NewCalls, GRPC_TIMEOUT, "50m").await;
         sender.try_send(Ok(vec![0, 0, 0, 0, 1, 7].into())).expect("within the limit");
         assert!(next(&mut body).await.is_ok_and(|frame| frame.is_data()));
         assert_eq!(status(&mut body).await.code(), Code::DeadlineExceeded);
 
-        let (_leader, sender, mut body) = call(GRPC_TIMEOUT, "50m").await;
+        let (_leader, sender, mut body) = call(Draining::NewCalls, GRPC_TIMEOUT, "50m").await;
         sender.try_send(Ok(vec![0, 0, 0, 0, 2, 7].into())).expect("within the limit");
         assert!(next(&mut body).await.is_ok_and(|frame| frame.is_data()));
         let error = next(&mut body).await.expect_err("a reset");
@@ -339,8 +363,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stream_survives_an_election_but_not_quorum_loss() {
-        for (value, error) in [("true", ApiError::NoLeader), ("false", ApiError::Draining)] {
-            let (leader, _sender, mut body) = call(HAS_LEADER, value).await;
+        for (draining, value, error) in [
+            (Draining::Off, "true", ApiError::NoLeader),
+            (Draining::All, "true", ApiError::NoLeader),
+            (Draining::All, "false", ApiError::Draining),
+        ] {
+            let (leader, _sender, mut body) = call(draining, HAS_LEADER, value).await;
             for (leader_id, time) in [(0, GRACE_PERIOD / 2), (2, GRACE_PERIOD * 10)] {
                 leader.send_replace(leadership(leader_id));
                 assert!(timeout(time, next(&mut body)).await.is_err());

@@ -78,8 +78,8 @@ pub fn serve(
         port.serve(connections.listen(listener), handle.service.stopping().clone())
     };
     let mut tasks: JoinSet<()> = listeners.into_iter().map(serve).collect();
-    let leader_loss = handle.service.leader_loss().clone();
-    tasks.spawn(draining::report_health(health, leader_loss, handle.service.stopping().clone()));
+    let fitness = handle.service.fitness().clone();
+    tasks.spawn(draining::report_health(health, fitness, handle.service.stopping().clone()));
     tasks
 }
 
@@ -174,7 +174,7 @@ impl ClientPort {
                 biased;
                 // A client that does not wait for the handshake, such as tonic, gains nothing.
                 read = stream.read_until_request() => read?,
-                () = self.service.leader_loss().ends() => {}
+                () = self.service.fitness().drain_ends() => {}
                 () = sleep(HANDSHAKE_DELAY) => {}
             }
         }

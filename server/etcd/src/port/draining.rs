@@ -1,4 +1,4 @@
-//! Makes gRPC clients leave a member that is [draining](LeaderLoss) (ADR 63).
+//! Makes gRPC clients leave a member that is [draining](Fitness) (docs/internals/health.md).
 //!
 //! A client balances its calls over all its ready connections, whatever errors they return. So a
 //! connection on which a call is refused gets a GOAWAY, and the handshake of the next connection is
@@ -9,85 +9,129 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Response, header};
 use tenure_api::ApiError;
-use tenure_service::{LeaderLoss, Service};
+use tenure_service::{Draining, Fitness, Service};
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use crate::grpc::cancellation::requires_leader;
+use crate::grpc::cancellation::{call_timeout, requires_leader};
 use crate::grpc::response_body::Call;
+use crate::methods::is_leader_stream;
 
 /// The delay of an HTTP/2 handshake. It is longer than the 250 ms after which gRPC's `pick_first`
 /// tries the next address, and shorter than the timeouts of etcdctl and of probes.
 pub(super) const HANDSHAKE_DELAY: Duration = Duration::from_millis(500);
 /// One of the two messages after which etcd's Go client retries a write. Source: clientv3 3.7.3.
 const RETRIED_BY_GO: &str = "there is no connection available";
+/// The start of the user agent of Tenure's own clients, which fail over after a refusal.
+const OWN_CLIENTS: &str = "tenure/";
+/// The longest delay of a refusal: etcd's request timeout, after which its calls fail too.
+const MAX_REFUSAL_DELAY: Duration = Duration::from_secs(7);
 
 /// Whether the member now closes and delays connections. A read replica never does, because that
 /// would slow down the serializable reads for which it exists.
 pub(super) fn drains_connections(service: &Service) -> bool {
-    service.leader_loss().is_draining() && !service.leadership().borrow().is_read_replica
+    service.fitness().is_draining() && !service.leadership().borrow().is_read_replica
+}
+
+/// The way in which one call is refused if the member drains.
+pub(super) struct Refusal {
+    form: Form,
+    deadline: Option<Instant>,
 }
 
 /// The form in which a client is told that its call was not executed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Refusal {
+enum Form {
     /// The status of the call, unchanged.
     Plain,
     /// The status that etcd's Go client retries up to 100 times. It would retry a refused stream
     /// only once, perhaps at a second draining member.
     RetriedByGo,
-    /// A reset with `REFUSED_STREAM`, which gRPC for Java retries. For gRPC's C core and for tonic,
-    /// it would only be a less helpful error (`findings/grpc-core-refused-stream.sh`).
+    /// A reset with `REFUSED_STREAM`, which gRPC for Java retries once. For gRPC's C core and for
+    /// tonic, it would only be a less helpful error (`findings/grpc-core-refused-stream.sh`).
     RefusedStream,
 }
 
 impl Refusal {
-    /// Chooses the form that the sender of a call with these headers retries, if there is one.
-    pub(super) fn for_call(headers: &HeaderMap) -> Refusal {
-        let agent = headers.get(header::USER_AGENT).and_then(|it| it.to_str().ok()).unwrap_or("");
-        if requires_leader(headers) {
-            Refusal::Plain
-        } else if agent.contains("grpc-go") && headers.contains_key("client-api-version") {
-            Refusal::RetriedByGo
-        } else if agent.contains("grpc-java") {
-            Refusal::RefusedStream
-        } else {
-            Refusal::Plain
+    /// Returns the refusal for a new call of the method at `path`, or `None` if the call is to wait
+    /// as on etcd.
+    pub(super) fn for_call(fitness: &Fitness, path: &str, headers: &HeaderMap) -> Option<Refusal> {
+        if !fitness.may_drain_soon() {
+            return None;
         }
+        let form = Form::for_client(headers);
+        // Other clients give up after a few refusals, sooner than they would on etcd.
+        let is_retried = form == Form::RetriedByGo || user_agent(headers).starts_with(OWN_CLIENTS);
+        let is_harmless = is_retried && !is_leader_stream(path);
+        let deadline = call_timeout(headers).and_then(|it| Instant::now().checked_add(it));
+        (is_harmless || fitness.draining() == Draining::All).then_some(Refusal { form, deadline })
     }
 
-    /// Wraps a call that has arrived without a leader. If the call is refused because the member
-    /// drains, asks for a GOAWAY on its connection, and converts the response.
+    /// Wraps a call. If the call is refused because the member drains, asks for a GOAWAY on its
+    /// connection, and converts the response.
     pub(super) fn wrap(self, call: Call, service: Service, go_away: watch::Sender<()>) -> Call {
         Box::pin(async move {
             let Ok(response) = call.await;
             let status = Status::from_header_map(response.headers());
-            let refusal = match status.and_then(|it| ApiError::from_message(it.message())) {
-                Some(ApiError::NoLeader | ApiError::NotCaughtUp) => self,
-                // Clients resume their streams anyway, and a lock request may have had an effect.
-                Some(ApiError::Draining) => Refusal::Plain,
+            let form = match status.and_then(|it| ApiError::from_message(it.message())) {
+                Some(ApiError::NoLeader | ApiError::NotCaughtUp) => self.form,
+                // Clients resume their streams anyway.
+                Some(ApiError::Draining) => Form::Plain,
                 _ => return Ok(response),
             };
-            if !service.leader_loss().is_draining() {
-                return Ok(response);
-            }
+            let Some(outage) = service.fitness().drain_duration() else { return Ok(response) };
             if drains_connections(&service) {
                 go_away.send_replace(());
                 // The GOAWAY must come first, or the retry could use the same connection.
                 go_away.closed().await;
             }
-            Ok(refusal.convert(response))
+            if form == Form::RetriedByGo {
+                let remaining = self.deadline.map(|deadline| deadline - Instant::now());
+                let _ = timeout(delay(outage, remaining), service.fitness().drain_ends()).await;
+            }
+            Ok(form.convert(response))
         })
+    }
+}
+
+/// Returns the delay of a refusal, after the member has drained for `outage`.
+///
+/// The Go client makes 100 attempts, and relies on the server to take its time over each. The delay
+/// makes them last for several minutes, but takes only a small part of the call's `remaining` time,
+/// because another member may be able to serve it.
+fn delay(outage: Duration, remaining: Option<Duration>) -> Duration {
+    let limit = remaining.map_or(MAX_REFUSAL_DELAY, |remaining| remaining / 32);
+    (outage / 10).min(limit).min(MAX_REFUSAL_DELAY)
+}
+
+fn user_agent(headers: &HeaderMap) -> &str {
+    headers.get(header::USER_AGENT).and_then(|it| it.to_str().ok()).unwrap_or("")
+}
+
+impl Form {
+    /// Chooses the form that the sender of a call with these headers retries, if there is one.
+    fn for_client(headers: &HeaderMap) -> Form {
+        let agent = user_agent(headers);
+        if requires_leader(headers) {
+            Form::Plain
+        } else if agent.contains("grpc-go") && headers.contains_key("client-api-version") {
+            Form::RetriedByGo
+        } else if agent.contains("grpc-java") {
+            Form::RefusedStream
+        } else {
+            Form::Plain
+        }
     }
 
     fn convert(self, mut response: Response<Body>) -> Response<Body> {
         match self {
-            Refusal::Plain => response,
-            Refusal::RetriedByGo => Status::unavailable(RETRIED_BY_GO).into_http(),
-            Refusal::RefusedStream => {
+            Form::Plain => response,
+            Form::RetriedByGo => Status::unavailable(RETRIED_BY_GO).into_http(),
+            Form::RefusedStream => {
                 response.extensions_mut().insert(h2::Reason::REFUSED_STREAM);
                 response
             }
@@ -98,14 +142,14 @@ impl Refusal {
 /// Keeps the status of the gRPC health service current, until the member stops serving clients.
 pub(super) async fn report_health(
     reporter: HealthReporter,
-    leader_loss: LeaderLoss,
+    fitness: Fitness,
     mut stopping: watch::Receiver<bool>,
 ) {
     let report = async {
         loop {
-            leader_loss.draining().await;
+            fitness.drain_begins().await;
             reporter.set_service_status("", ServingStatus::NotServing).await;
-            leader_loss.ends().await;
+            fitness.drain_ends().await;
             reporter.set_service_status("", ServingStatus::Serving).await;
         }
     };
@@ -113,5 +157,26 @@ pub(super) async fn report_health(
         biased;
         _ = stopping.wait_for(|stop| *stop) => {}
         () = report => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the time after which a Go client with three draining endpoints has no attempt left.
+    fn patience(timeout: Option<Duration>) -> Duration {
+        (0..100).fold(Duration::ZERO, |outage, _| {
+            let remaining = timeout.map(|timeout| timeout.saturating_sub(outage));
+            outage + HANDSHAKE_DELAY / 3 + delay(outage, remaining)
+        })
+    }
+
+    #[test]
+    fn a_go_clients_attempts_last_until_its_deadline() {
+        assert!(patience(None) > Duration::from_mins(7));
+        for timeout in [1, 5, 30, 60].map(Duration::from_secs) {
+            assert!(patience(Some(timeout)) > timeout);
+        }
     }
 }

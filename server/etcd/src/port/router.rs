@@ -14,6 +14,7 @@ use axum::http::{Request, Response};
 use hyper::body::Incoming;
 use tenure_net::ConnectionSlot;
 use tenure_net::tls::Stream;
+use tenure_service::Draining;
 use tenure_service::activity::{Origin, Protocol};
 use tenure_service::admission::memory_budget::{Client, Reservation};
 use tenure_store::Caller;
@@ -42,7 +43,7 @@ use crate::http::endpoints;
 use crate::http::gateway::websocket::{self, Post, Upgrade};
 use crate::http::gateway::{self, Input};
 use crate::http::health;
-use crate::methods::{KEEP_ALIVE, WATCH, is_leader_stream};
+use crate::methods::{KEEP_ALIVE, WATCH};
 use crate::metrics::{Metered, MeteredCall};
 use crate::options::Options;
 use crate::port::draining::Refusal;
@@ -84,26 +85,15 @@ impl Services {
             options.quota_bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         let maintenance =
             MaintenanceService { handle: handle.clone(), transfer_timeout, quota_bytes };
-        let handlers = Handlers {
-            handle: handle.clone(),
-            kv: KvService::new(handle.clone()),
-            lease: LeaseService { handle: handle.clone() },
-            cluster: ClusterService { handle: handle.clone() },
-            maintenance,
-            auth: AuthService { handle: handle.clone() },
-            lock: LockService { handle: handle.clone() },
-            election: ElectionService { handle: handle.clone() },
-            admin: AdminService { handle: handle.clone() },
-            max_message_bytes: max_bytes,
-        };
         let health = HealthServer::new(HealthService::from_health_reporter(reporter));
         let encoding = compat::ENCODING;
+        // A probe wants to hear of a draining member at once.
         let endpoints = endpoints::router(handle.clone())
-            .merge(health::router(handle.clone()))
+            .merge(health::router(handle.steered()))
             .merge(debugging::router(handle.clone(), options.on_log_level.clone()));
         Services {
             handle: handle.clone(),
-            handlers: Arc::new(handlers),
+            handlers: Arc::new(handlers(handle, maintenance, max_bytes)),
             watch: WatchServer::new(handle.clone(), max_bytes),
             health: health.accept_compressed(encoding).send_compressed(encoding),
             endpoints: endpoints.fallback(endpoints::not_found).with_state(()),
@@ -112,6 +102,15 @@ impl Services {
             client_cert_auth: options.client_cert_auth,
             enable_grpc_gateway: options.enable_grpc_gateway,
         }
+    }
+
+    /// Returns services for one call, whose requests are refused if the member drains.
+    fn steered(&self) -> Arc<Services> {
+        let handle = self.handle.steered();
+        let maintenance =
+            MaintenanceService { handle: handle.clone(), ..self.handlers.maintenance.clone() };
+        let handlers = Arc::new(handlers(&handle, maintenance, self.max_message_bytes));
+        Arc::new(Services { handle, handlers, ..self.clone() })
     }
 
     /// Responds to a request to the JSON gateway. As in etcd, the gateway does not authenticate a
@@ -148,8 +147,8 @@ impl Services {
         let mut counted = self.begin_record(reserved.client(), &request);
         let cancellation = Cancellation::new(
             request.headers(),
-            is_leader_stream(request.uri().path()),
-            self.handle.service.leader_loss(),
+            request.uri().path(),
+            self.handle.service.fitness(),
         );
         let is_stream = matches!(service, Service::Watch(_)) || request.uri().path() == KEEP_ALIVE;
         let mut request = request.map(|body| {
@@ -285,6 +284,25 @@ impl Services {
     }
 }
 
+fn handlers(
+    handle: &Handle,
+    maintenance: MaintenanceService,
+    max_message_bytes: usize,
+) -> Handlers {
+    Handlers {
+        handle: handle.clone(),
+        kv: KvService::new(handle.clone()),
+        lease: LeaseService { handle: handle.clone() },
+        cluster: ClusterService { handle: handle.clone() },
+        maintenance,
+        auth: AuthService { handle: handle.clone() },
+        lock: LockService { handle: handle.clone() },
+        election: ElectionService { handle: handle.clone() },
+        admin: AdminService { handle: handle.clone() },
+        max_message_bytes,
+    }
+}
+
 /// Authenticates the caller again if the request's message has arrived long after its headers. The
 /// client controls that delay, and its token may have become invalid in the meantime.
 async fn still_identified<T>(
@@ -406,7 +424,9 @@ impl ConnectionServices {
     /// Responds to a request that is not a gRPC call: one for the JSON gateway or for an HTTP
     /// endpoint.
     fn serve_http(&self, reserved: Arc<Reservation>, mut request: Request<Incoming>) -> Call {
-        let services = self.services.clone();
+        let fitness = self.services.handle.service.fitness();
+        let is_steered = fitness.draining() == Draining::All && fitness.may_drain_soon();
+        let services = if is_steered { self.services.steered() } else { self.services.clone() };
         if services.enable_grpc_gateway && gateway::is_for(request.uri().path()) {
             if websocket::is_requested(&request) {
                 let response = self.open_websocket(reserved, request);
@@ -436,14 +456,14 @@ impl ConnectionServices {
         }
         if let Some(service) = service {
             let member = &self.services.handle.service;
-            let refusal =
-                member.leader_loss().may_drain_soon().then(|| Refusal::for_call(request.headers()));
+            let refusal = Refusal::for_call(member.fitness(), path, request.headers());
             let request = request.map(Input::Grpc);
-            let call = self.services.respond(service, reserved, self.common_name.clone(), request);
-            return match refusal {
-                Some(refusal) => refusal.wrap(call, member.clone(), self.go_away.clone()),
-                None => call,
+            let common_name = self.common_name.clone();
+            let Some(refusal) = refusal else {
+                return self.services.respond(service, reserved, common_name, request);
             };
+            let call = self.services.steered().respond(service, reserved, common_name, request);
+            return refusal.wrap(call, member.clone(), self.go_away.clone());
         }
         if self.scope == Scope::Probes {
             return self.serve_http(reserved, request);

@@ -2,7 +2,7 @@
 //! to the service.
 
 pub(crate) mod compaction_hashes;
-pub(crate) mod leader_loss;
+pub(crate) mod fitness;
 pub(crate) mod lease_ids;
 pub(crate) mod no_space_alarm;
 pub(crate) mod published_state;

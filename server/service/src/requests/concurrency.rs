@@ -74,8 +74,8 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// [`Error::LockExpired`] if the lease ends during the wait, [`Error::Draining`] if the member
-    /// drains, or the error of a write or read that has failed.
+    /// [`Error::LockExpired`] if the lease ends during the wait, or the error of a write or read
+    /// that has failed.
     pub async fn lock(&self, name: Bytes, lease: i64, value: Bytes) -> Result<HeldLock, Error> {
         note(|record| record.key = name.clone());
         self.require_leader().await?;
@@ -85,7 +85,9 @@ impl Service {
         if let Some(reserved) = &reserved {
             reserved.take(CLAIM_BYTES + name.len() + value.len())?;
         }
-        let service = self.clone().without_draining();
+        // A call that failed once its key is written would leave that key in the lock's queue.
+        let mut service = self.clone();
+        service.is_steered = false;
         let mut waiter = LockWaiter { service, name, lease, has_own_lease, value };
         // Use a separate task, so that the claim is removed even if the caller cancels while the
         // claim is being written.
@@ -129,7 +131,6 @@ impl LockWaiter {
             let turn = tokio::select! {
                 turn = self.turn(&mut claim) => turn,
                 () = response.closed() => Err(Error::Canceled),
-                () = self.must_move() => return Err(Error::Draining),
                 never = self.renew() => match never {},
             };
             match turn {
@@ -149,10 +150,7 @@ impl LockWaiter {
     /// the client does not leave behind a key that it does not know about.
     async fn claim_surely(&self) -> Result<HeldLock, Error> {
         match self.claim().await {
-            Err(error) if is_unknown(&error) => tokio::select! {
-                outcome = self.with_retries(|| self.claim()) => outcome,
-                () = self.must_move() => Err(Error::Draining),
-            },
+            Err(error) if is_unknown(&error) => self.with_retries(|| self.claim()).await,
             outcome => outcome,
         }
     }
@@ -229,16 +227,6 @@ impl LockWaiter {
                 }
             }
         }
-    }
-
-    /// Waits until the client has to continue at another member. It may renew its lease there, and
-    /// would then get the lock without hearing of it. A waiter without a lease stays, because its
-    /// retry would queue behind its own key.
-    async fn must_move(&self) {
-        if self.has_own_lease {
-            return pending().await;
-        }
-        self.service.leader_loss().draining().await;
     }
 
     /// Returns the state from a linearizable read.

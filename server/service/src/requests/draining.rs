@@ -1,24 +1,29 @@
-//! The effect of [draining](LeaderLoss) on requests.
+//! The effect of [draining](Fitness) on requests.
 
 use tenure_raft::Quorum;
 use tenure_raft::quorum::quorum_value;
 
 use crate::error::Error;
-use crate::member::leader_loss::LeaderLoss;
+use crate::member::fitness::Fitness;
 use crate::service::Service;
 
 impl Service {
     /// The detector that tells front ends when to send their clients to other members.
-    pub fn leader_loss(&self) -> &LeaderLoss {
-        &self.shared.leader_loss
+    pub fn fitness(&self) -> &Fitness {
+        &self.shared.fitness
     }
 
-    /// Returns a handle whose requests wait for a leader until they time out, even while the member
-    /// drains. It is for requests that no client would repeat elsewhere.
+    /// Returns a handle whose requests are refused while the member drains, for a client that then
+    /// retries them. Other requests wait for a leader until they time out.
     #[must_use]
-    pub fn without_draining(mut self) -> Service {
-        self.ignores_draining = true;
+    pub fn steered(mut self) -> Service {
+        self.is_steered = true;
         self
+    }
+
+    /// Whether this handle's requests are refused while the member drains.
+    pub fn is_steered(&self) -> bool {
+        self.is_steered
     }
 
     /// Whether a quorum has responded to this member's recent probes, with or without a leader.
@@ -35,12 +40,12 @@ impl Service {
         Ok(quorum_value(&status.configuration, Quorum::Election, responds))
     }
 
-    /// Holds a request during an election, and fails it if the member drains. Once the replica has
-    /// a request, only its timeout can show that the request will not be executed.
+    /// Holds a steered request during an election, and fails it if the member drains. Once the
+    /// replica has a request, only its timeout can show that it will not be executed.
     pub(crate) async fn require_leader(&self) -> Result<(), Error> {
-        if !self.ignores_draining && self.leader_loss().may_drain_soon() {
+        if self.is_steered && self.fitness().may_drain_soon() {
             // Boxed, to keep the future of the usual request small.
-            Box::pin(self.leader_loss().await_election()).await?;
+            Box::pin(self.fitness().await_election()).await?;
         }
         Ok(())
     }

@@ -55,6 +55,8 @@ struct Subscriber {
     /// Semaphore permits that are withheld from the stream for backpressure. The stream needs a
     /// permit for each request, and gets none back while too many of its responses are queued.
     held: Vec<OwnedSemaphorePermit>,
+    /// The error with which the stream ends once it has no more responses.
+    last_error: Option<Error>,
 }
 
 /// Owns all watches of this member, and delivers their events to the streams.
@@ -200,7 +202,14 @@ impl Dispatcher {
                 self.watches.open(stream);
                 self.streams.insert(
                     stream,
-                    Subscriber { origin, outbox, status, reserved, held: Vec::new() },
+                    Subscriber {
+                        origin,
+                        outbox,
+                        status,
+                        reserved,
+                        held: Vec::new(),
+                        last_error: None,
+                    },
                 );
             }
             WatchCommand::Create { stream, request, permit } => {
@@ -224,6 +233,7 @@ impl Dispatcher {
             }
             WatchCommand::Writable { stream } => self.fill(stream),
             WatchCommand::End { stream, why } => self.end(stream, why),
+            WatchCommand::Finish { stream, why } => self.finish(stream, why),
             WatchCommand::Close { stream } => self.close(stream),
             WatchCommand::Count(reply) if reply.is_closed() => {}
             WatchCommand::Count(reply) => drop(reply.send(self.count_by_client())),
@@ -288,6 +298,13 @@ impl Dispatcher {
         }
     }
 
+    fn finish(&mut self, stream: StreamId, error: Error) {
+        let Some(subscriber) = self.streams.get_mut(&stream) else { return };
+        subscriber.last_error = Some(error);
+        self.watches.report_progress(stream);
+        self.fill(stream);
+    }
+
     fn end(&mut self, stream: StreamId, error: Error) {
         if let Some(subscriber) = self.streams.get(&stream) {
             subscriber.status.set_error(error);
@@ -343,6 +360,9 @@ impl Dispatcher {
         }
         if self.watches.waiting_responses(stream) <= MAX_WAITING_RESPONSES / 2 {
             subscriber.held.clear();
+        }
+        if let Some(error) = subscriber.last_error.take() {
+            self.end(stream, error);
         }
     }
 }

@@ -66,6 +66,12 @@ pub(super) enum WatchCommand {
         stream: StreamId,
         why: Error,
     },
+    /// Reports each watch's progress, and ends the stream with an error once all responses are
+    /// sent.
+    Finish {
+        stream: StreamId,
+        why: Error,
+    },
     /// Signals that the stream's channel of responses, which was full, has space again.
     Writable {
         stream: StreamId,
@@ -194,6 +200,12 @@ impl Requests {
     /// Ends the stream with an error.
     pub fn end(self, why: Error) {
         self.hub.send(WatchCommand::End { stream: self.stream, why });
+    }
+
+    /// Ends the stream with an error, after a progress notification for each watch. A client
+    /// resumes from its last response, which for an idle watch is often older than a compaction.
+    pub fn finish(self, why: Error) {
+        self.hub.send(WatchCommand::Finish { stream: self.stream, why });
     }
 
     fn send(&mut self, command: impl FnOnce(StreamId, OwnedSemaphorePermit) -> WatchCommand) {

@@ -383,8 +383,13 @@ impl Stream {
         if self.queued_control_responses > 0 || self.watches.len() > MAX_EAGER_WATCHES {
             return;
         }
+        self.push_progress_if(revision, |watch| watch.progress_notify);
+    }
+
+    /// Reports `revision` to the selected watches, if they are up to date.
+    pub(super) fn push_progress_if(&mut self, revision: i64, is_selected: fn(&Watch) -> bool) {
         let is_due = |watch: &Watch| {
-            watch.progress_notify
+            is_selected(watch)
                 && matches!(watch.position, Position::Live { from } if from <= revision + 1)
         };
         let due = self.watches.iter().filter(|(_, watch)| is_due(watch));

@@ -184,6 +184,14 @@ impl Watches {
         self.announce(stream);
     }
 
+    /// Reports the current revision to each of the stream's watches that is up to date, whether or
+    /// not it has asked for progress notifications.
+    pub fn report_progress(&mut self, stream: StreamId) {
+        let Some(it) = self.streams.get_mut(&stream) else { return };
+        it.push_progress_if(self.changes.revision(), |_| true);
+        self.announce(stream);
+    }
+
     /// Reports the current revision to the stream's watches with `progress_notify`, without waiting
     /// for the periodic notification. Skips a stream that has many watches, or is not being read.
     pub fn notify_progress_eagerly(&mut self, stream: StreamId) {

@@ -485,8 +485,6 @@ impl Connection {
 }
 
 async fn propose(service: Service, command: TreeCommand, bytes: usize) -> Result<(), Error> {
-    // A failure closes the connection, which must outlast a stall of the disks (ADR 44).
-    let service = service.without_draining();
     loop {
         match service.execute_on_tree(command.clone(), bytes).await {
             // The command was certainly not executed. ZooKeeper's protocol has no error for

@@ -10,6 +10,7 @@ use prost::Message;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::watch_create_request::FilterType;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
+use tenure_replica::Failure;
 use tenure_service::activity::{Class, Origin, current_origin};
 use tenure_service::admission::memory_budget;
 use tenure_service::watch::Requests;
@@ -27,9 +28,10 @@ use tonic_prost::ProstCodec;
 use self::stream::WatchStream;
 use crate::auth::Credentials;
 use crate::convert::{rejected, set_error};
-use crate::grpc::cancellation::refuse_stream;
+use crate::grpc::cancellation::{refuse_stream, requires_leader};
 use crate::grpc::compat;
 use crate::handle::Handle;
+use crate::methods::WATCH_STREAM;
 
 /// The server of the Watch service. It encodes its responses itself, since tonic would encode each
 /// response as a whole.
@@ -50,7 +52,7 @@ impl WatchServer {
         B: HttpBody + Send + 'static,
         B::Error: Into<StdError> + Send + 'static,
     {
-        if request.uri().path() != "/etcdserverpb.Watch/Watch" {
+        if request.uri().path() != WATCH_STREAM {
             return Status::unimplemented("").into_http();
         }
         let (head, body) = request.into_parts();
@@ -81,60 +83,68 @@ impl WatchServer {
             return Err(refuse_stream(request.into_inner(), status).await);
         }
         let (stream, responses) = self.handle.service.watches().open();
-        let credentials = Credentials::from_request(&request);
-        let reading = read(
-            request.into_inner(),
-            stream,
-            self.handle.service.clone(),
-            credentials,
-            current_origin(),
-        );
+        let reading = serve(request, stream, self.handle.service.clone(), current_origin());
         let reader = memory_budget::spawn(reading).abort_handle();
         Ok(WatchStream::new(responses, self.handle.clone(), reader, is_compressed))
     }
 }
 
-/// Reads a client's watch requests, and forwards them to its stream in the watch dispatcher. The
+/// Serves a client's watch requests, and ends the stream if the member drains its streams. The
 /// response stream stays open when the requests end.
-async fn read(
-    mut requests: Streaming<pb::WatchRequest>,
+async fn serve(
+    request: Request<Streaming<pb::WatchRequest>>,
     mut stream: Requests,
     service: Service,
-    credentials: Credentials,
     origin: Origin,
 ) {
-    let forward = async {
-        loop {
-            stream.ready().await?;
-            let Ok(Some(request)) = requests.message().await else { return Ok(()) };
-            match request.request_union {
-                Some(RequestUnion::CreateRequest(create)) => {
-                    let request = parse(&create);
-                    let mut recording = service.recorder().begin(
-                        origin.clone(),
-                        "WatchCreate",
-                        Class::Read,
-                        Instant::now(),
-                    );
-                    recording.set_range(&request.key, &request.range_end);
-                    recording.request_bytes = create.encoded_len() as u64;
-                    if let Some(why) = denial(&service, &credentials, &request).await? {
-                        set_error(&mut recording, &rejected(Rejection::User(why)));
-                        stream.refuse(why);
-                    } else {
-                        recording.succeed();
-                        stream.create(request);
-                    }
-                }
-                Some(RequestUnion::CancelRequest(cancel)) => stream.cancel(cancel.watch_id),
-                Some(RequestUnion::ProgressRequest(_)) => stream.request_progress(),
-                // As in etcd, an empty request is ignored.
-                None => {}
-            }
+    let credentials = Credentials::from_request(&request);
+    let requires_leader = requires_leader(request.metadata().as_ref());
+    let reading = read(request.into_inner(), &mut stream, &service, &credentials, origin);
+    tokio::select! {
+        biased;
+        Err(why) = reading => stream.end(why),
+        () = service.fitness().streams_end() => {
+            // Clients resume a watch after any `Unavailable` but `NoLeader`.
+            stream.finish(if requires_leader { Failure::NoLeader.into() } else { Error::Draining });
         }
-    };
-    if let Err(why) = forward.await {
-        stream.end(why);
+    }
+}
+
+/// Reads a client's watch requests, and forwards them to its stream in the watch dispatcher.
+async fn read(
+    mut requests: Streaming<pb::WatchRequest>,
+    stream: &mut Requests,
+    service: &Service,
+    credentials: &Credentials,
+    origin: Origin,
+) -> Result<(), Error> {
+    loop {
+        stream.ready().await?;
+        let Ok(Some(request)) = requests.message().await else { return Ok(()) };
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => {
+                let request = parse(&create);
+                let mut recording = service.recorder().begin(
+                    origin.clone(),
+                    "WatchCreate",
+                    Class::Read,
+                    Instant::now(),
+                );
+                recording.set_range(&request.key, &request.range_end);
+                recording.request_bytes = create.encoded_len() as u64;
+                if let Some(why) = denial(service, credentials, &request).await? {
+                    set_error(&mut recording, &rejected(Rejection::User(why)));
+                    stream.refuse(why);
+                } else {
+                    recording.succeed();
+                    stream.create(request);
+                }
+            }
+            Some(RequestUnion::CancelRequest(cancel)) => stream.cancel(cancel.watch_id),
+            Some(RequestUnion::ProgressRequest(_)) => stream.request_progress(),
+            // As in etcd, an empty request is ignored.
+            None => {}
+        }
     }
 }
 
