@@ -1,8 +1,10 @@
 //! The cluster clock (thesis §6.3): a replicated time that the state machine can use for expiry.
 //!
-//! The clock runs while there is a leader. The leader stamps every entry with it and sends it in
-//! every heartbeat. A new leader continues from the largest value that is comparable with the
-//! timestamps in its log. The clock therefore never decreases along a log, and between two entries
+//! The clock runs while there is a leader that commits. The leader stamps every entry with it and
+//! sends it in every heartbeat. A new leader continues from the largest value that is comparable
+//! with the timestamps in its log.
+//!
+//! The clock therefore never decreases along a log, and between two entries
 //! it never advances by more than the time that has passed on the leaders' local clocks. A change
 //! of leader delays it by no more than the time without a leader.
 //!
@@ -24,8 +26,8 @@ pub(crate) struct ClusterClock {
     /// The largest known cluster time of `term`: received from its leader, restored from disk, or
     /// reached while this server led.
     latest: ClusterTime,
-    /// The local time at which this server became leader. `None` while it is not the leader: the
-    /// clock is then stopped.
+    /// The local time at which the clock was started. `None` while it is stopped, as it is unless
+    /// this server leads.
     running_since: Option<Time>,
 }
 
@@ -61,7 +63,16 @@ impl ClusterClock {
         self.running_since = Some(now);
     }
 
-    /// Stops the clock at its current value, when this server steps down.
+    /// Lets a leader's stopped clock continue from its current value.
+    pub(crate) fn resume(&mut self, now: Time) {
+        self.running_since.get_or_insert(now);
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.running_since.is_some()
+    }
+
+    /// Stops the clock at its current value, when this server steps down or commits nothing.
     pub(crate) fn stop(&mut self, now: Time) {
         self.latest = self.at(now);
         self.running_since = None;

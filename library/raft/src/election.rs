@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::quorum::{VoteResult, vote_result};
 use crate::read::leader_reads::LeaderReads;
 use crate::replication::progress::Progress;
-use crate::role::{Campaign, Follower, Leader, Role};
+use crate::role::{Campaign, Follower, Leader, LeaderDisk, Role};
 use crate::{
     EntryId, Envelope, Event, Index, Message, Node, NodeId, Payload, StepDownReason, Term, Time,
     VoteRefusal,
@@ -22,7 +22,8 @@ impl Node {
     /// Handles the expiry of a follower's election timeout or of a campaign's deadline. Starts a
     /// pre-vote if this server may campaign.
     pub(crate) fn on_election_timeout(&mut self) {
-        let is_able = !self.is_switch_held() && self.may_campaign() && !self.is_disk_stalled();
+        let can_write = !self.is_voting() && !self.is_disk_stalled();
+        let is_able = !self.is_switch_held() && self.may_campaign() && can_write;
         if is_able && self.campaign_not_before <= self.now {
             self.pre_campaign();
         } else {
@@ -88,9 +89,8 @@ impl Node {
     ///
     /// An undecided campaign is retried sooner than after an election timeout: a PreVote is
     /// harmless, and after a split vote there is no leader to wait for. Each failed candidacy
-    /// doubles the minimum timeout, up to a full election timeout. Without this backoff, slow
-    /// messages or disks would make each election start before the previous one has ended, forever.
-    /// See the transcript `candidates_with_slow_disks_back_off`.
+    /// doubles the minimum timeout, up to a full election timeout. Otherwise rivals on slow links
+    /// would keep splitting the vote.
     fn timeout_us(&mut self, failed: u32) -> u64 {
         const MAX_DOUBLINGS: u32 = 2;
         let min_us = (self.options.election_timeout_us / 4) << failed.min(MAX_DOUBLINGS);
@@ -108,11 +108,12 @@ impl Node {
         has_a_vote && !self.is_installing()
     }
 
-    /// Whether a disk write has been pending for at least `disk_stall_timeout_us`. If so,
-    /// campaigning is pointless, because this server could not persist its own vote.
-    pub(crate) fn is_disk_stalled(&self) -> bool {
-        let stalled_at = |since: Time| since.after(self.options.disk_stall_timeout_us);
-        self.outbox.oldest_write_since().is_some_and(|since| stalled_at(since) <= self.now)
+    /// Whether this server has voted in its term, and the vote is not durable yet.
+    ///
+    /// Such a server neither starts nor supports another election. So a new election begins only
+    /// when a quorum has finished voting in the previous one, however slow the disks are.
+    fn is_voting(&self) -> bool {
+        self.outbox.hard_state().voted_for.is_some() && !self.outbox.is_hard_state_durable()
     }
 
     // ---- Campaigns ------------------------------------------------------------------------------
@@ -122,16 +123,22 @@ impl Node {
     fn pre_campaign(&mut self) {
         self.fail_reads();
         let proposed_term = self.next_term();
-        let failed = match &self.role {
-            Role::Candidate(campaign) => campaign.failed + 1,
-            Role::PreCandidate(campaign) => campaign.failed,
-            Role::Follower(_) | Role::Leader(_) => 0,
+        let write_us = self.vote_write_us();
+        let (failed, late_votes) = match &mut self.role {
+            Role::Candidate(it) => (it.failed + 1, std::mem::take(&mut it.votes)),
+            Role::PreCandidate(it) => (it.failed, std::mem::take(&mut it.late_votes)),
+            Role::Follower(_) | Role::Leader(_) => (0, BTreeMap::new()),
         };
         let timeout_us = self.timeout_us(0);
-        let deadline = self.now.after(timeout_us);
-        let votes = BTreeMap::from([(self.id, true)]);
-        self.role =
-            Role::PreCandidate(Campaign { votes, began: self.now, timeout_us, deadline, failed });
+        self.role = Role::PreCandidate(Campaign {
+            votes: BTreeMap::from([(self.id, true)]),
+            late_votes,
+            began: self.now,
+            timeout_us,
+            deadline: self.now.after(timeout_us),
+            write_us,
+            failed,
+        });
         self.event(Event::BecamePreCandidate { proposed_term });
         let last = self.log.last();
         self.ask_voters(&Message::PreVote { proposed_term, last });
@@ -150,14 +157,27 @@ impl Node {
         };
         let timeout_us = self.timeout_us(failed);
         // The candidate's own vote counts only once it is durable, like every other vote. The vote
-        // requests are sent at that point too. Until then, the deadline is the disk stall timeout.
-        let deadline = self.now.after(self.options.disk_stall_timeout_us);
-        let votes = BTreeMap::new();
-        self.role =
-            Role::Candidate(Campaign { votes, began: self.now, timeout_us, deadline, failed });
+        // requests are sent at that point too, so there is no deadline until then.
+        self.role = Role::Candidate(Campaign {
+            votes: BTreeMap::new(),
+            late_votes: BTreeMap::new(),
+            began: self.now,
+            timeout_us,
+            deadline: Time::NEVER,
+            write_us: 0,
+            failed,
+        });
         self.event(Event::BecameCandidate { term });
         let last = self.log.last();
         self.ask_voters(&Message::RequestVote { last, leadership_transfer });
+    }
+
+    /// The time that this server's latest candidacy took to write its vote, in microseconds.
+    fn vote_write_us(&self) -> u64 {
+        match &self.role {
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.write_us,
+            Role::Follower(_) | Role::Leader(_) => 0,
+        }
     }
 
     /// Sends `request` to every other voter. If the log was inherited from another Raft
@@ -186,9 +206,15 @@ impl Node {
             && self.outbox.is_hard_state_durable()
             && campaign.votes.insert(self.id, true).is_none()
         {
+            campaign.write_us = self.now.since_us(campaign.began);
+            // The other votes take up to two such writes. The limit keeps one long stall from
+            // prolonging the wait as much, and grows so that it yields to disks that stay slow.
+            let growth = 2_u64.saturating_pow(campaign.failed.saturating_add(1));
+            let limit_us = self.options.disk_stall_timeout_us.saturating_mul(growth);
+            let disks_us = campaign.write_us.saturating_mul(2).min(limit_us);
             let is_refused = campaign.votes.values().any(|&granted| !granted);
             if !is_refused || campaign.failed >= MAX_EARLY_RETRIES {
-                campaign.deadline = self.now.after(campaign.timeout_us);
+                campaign.deadline = self.now.after(campaign.timeout_us).after(disks_us);
             }
             self.count_votes();
         }
@@ -205,15 +231,19 @@ impl Node {
             Role::Candidate(campaign) if self.outbox.is_hard_state_durable() => campaign,
             Role::Candidate(_) | Role::Follower(_) | Role::Leader(_) => return,
         };
-        let wins = |configuration| vote_result(configuration, &campaign.votes) == VoteResult::Won;
         // A lost campaign still waits for a leader or for its deadline, like an undecided one.
-        if wins(self.configuration()) && self.former_voters().is_none_or(wins) {
+        if self.wins(&campaign.votes) {
             if let Role::PreCandidate(_) = self.role {
                 self.campaign(false);
             } else {
                 self.become_leader();
             }
         }
+    }
+
+    fn wins(&self, votes: &BTreeMap<NodeId, bool>) -> bool {
+        let wins = |configuration| vote_result(configuration, votes) == VoteResult::Won;
+        wins(self.configuration()) && self.former_voters().is_none_or(wins)
     }
 
     fn become_leader(&mut self) {
@@ -241,6 +271,7 @@ impl Node {
             uncommitted_bytes,
             reads: LeaderReads::default(),
             transfer: None,
+            disk: LeaderDisk::new(self.vote_write_us()),
         });
         self.clock.start(self.now, self.current_term(), last.term, self.log.last_time());
         self.event(Event::BecameLeader { term: self.current_term(), last });
@@ -292,6 +323,10 @@ impl Node {
     /// Handles a PreVote request. Granting it changes neither the vote nor the election timer,
     /// since the sender may never campaign.
     pub(crate) fn on_pre_vote(&mut self, from: NodeId, proposed_term: Term, last: EntryId) {
+        // A reply would wait for the disk, and so arrive just when the election is decided.
+        if self.is_voting() {
+            return;
+        }
         let refusal = if proposed_term <= self.current_term() {
             Some(VoteRefusal::TermBehind)
         } else if last < self.log.last() {
@@ -355,7 +390,9 @@ impl Node {
     /// Records a reply to RequestVote. The reply has the current term, so it belongs to the current
     /// campaign: a server campaigns only once per term.
     pub(crate) fn on_request_vote_reply(&mut self, from: NodeId, granted: bool) {
-        let Role::Candidate(campaign) = &mut self.role else { return };
+        let Role::Candidate(campaign) = &mut self.role else {
+            return self.count_late_vote(from, granted);
+        };
         let is_first_refusal = !granted && campaign.votes.values().all(|&granted| granted);
         *campaign.votes.entry(from).or_default() |= granted;
         if is_first_refusal && campaign.failed < MAX_EARLY_RETRIES {
@@ -370,6 +407,21 @@ impl Node {
             campaign.deadline = campaign.deadline.min(soon);
         }
         self.count_votes();
+    }
+
+    /// Counts a vote that arrives after the candidacy has timed out, while the pre-vote for the
+    /// next one is undecided. The vote is for the current term, and so is as good as a prompt one.
+    /// Otherwise a voter with a slow disk would never be in time.
+    fn count_late_vote(&mut self, from: NodeId, granted: bool) {
+        let Role::PreCandidate(campaign) = &mut self.role else { return };
+        if !campaign.late_votes.contains_key(&self.id) {
+            return;
+        }
+        *campaign.late_votes.entry(from).or_default() |= granted;
+        let votes = campaign.late_votes.clone();
+        if self.wins(&votes) {
+            self.become_leader();
+        }
     }
 
     // ---- Stepping down --------------------------------------------------------------------------
@@ -457,19 +509,5 @@ impl Node {
                 follower.last_heard
             });
         heard_at.after(self.options.election_timeout_us)
-    }
-
-    /// Returns the time at which the leader's oldest pending write or log read counts as stalled.
-    ///
-    /// Reads count because a leader that cannot read its log cannot bring followers up to date,
-    /// which can block commits even if the leader has nothing to write. Reads for a read replica
-    /// block none, so the caller may postpone them.
-    fn disk_deadline(&self, leader: &Leader) -> Time {
-        let urgent_since = |(&id, progress): (&NodeId, &Progress)| {
-            progress.loading_since().filter(|_| !self.configuration().is_read_replica(id))
-        };
-        let reading = leader.progress.iter().filter_map(urgent_since).min();
-        let since = self.outbox.oldest_write_since().into_iter().chain(reading).min();
-        since.map_or(Time::NEVER, |since| since.after(self.options.disk_stall_timeout_us))
     }
 }

@@ -214,6 +214,12 @@ impl Node {
             .map_or(0, |time| self.cluster_time_at(now).0.saturating_sub(time.0))
     }
 
+    /// Whether the cluster time advances at this server: it leads, and none of its entries has been
+    /// uncommitted for 20 minimum election timeouts.
+    pub fn is_clock_running(&self) -> bool {
+        self.clock.is_running()
+    }
+
     /// The time for which the leadership transfer in progress has blocked proposals, in
     /// microseconds. Zero if there is none.
     pub fn transfer_duration_us(&self, now: Time) -> u64 {

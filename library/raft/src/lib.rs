@@ -34,6 +34,7 @@ mod persistence;
 mod read;
 mod replication;
 mod snapshot;
+mod stall;
 #[doc(hidden)]
 pub mod takeover;
 mod transfer;

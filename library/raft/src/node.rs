@@ -17,7 +17,7 @@ use crate::persistence::outbox::Outbox;
 use crate::replication::append::Replication;
 use crate::replication::following::Following;
 use crate::replication::leading::Leading;
-use crate::role::{Follower, Role};
+use crate::role::{Follower, LeaderDisk, Role};
 use crate::snapshot::incoming::IncomingSnapshot;
 use crate::{
     Effect, Entry, EntryId, Envelope, Event, Index, Message, NodeId, Options, Payload, RaftLog,
@@ -177,6 +177,8 @@ impl Node {
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
             Role::Leader(_) => {
+                self.compare_disks();
+                self.regulate_clock();
                 self.check_leadership();
                 if let Some(mut leading) = self.leading() {
                     leading.on_time();
@@ -266,7 +268,11 @@ impl Node {
     /// been sent.
     pub fn on_persisted(&mut self, now: Time, token: WriteToken) {
         self.observe(now);
+        let since = self.outbox.oldest_write().map_or(self.now, |write| write.since);
         let Some(durable_index) = self.outbox.on_persisted(token) else { return };
+        if let Role::Leader(leader) = &mut self.role {
+            leader.disk = LeaderDisk::new(self.now.since_us(since));
+        }
         self.log.persisted_index = self.log.persisted_index.max(durable_index);
         self.count_own_vote();
         self.outbox.send_held_messages(&self.log);

@@ -22,8 +22,9 @@ pub struct Options {
     /// The maximum random delay before a follower starts a pre-vote after its connection to the
     /// leader broke.
     pub broken_connection_spread_us: u64,
-    /// The time after which a pending disk write counts as stalled. A leader with a stalled write
-    /// or log read steps down, and a server with a stalled write does not campaign.
+    /// The shortest time after which a pending disk write or log read counts as stalled. A server
+    /// with such a write does not campaign. A leader steps down if its write also takes three times
+    /// as long as those of a quorum without it, or its read three times as long as its writes.
     pub disk_stall_timeout_us: u64,
     /// How long a new linearizable read may wait for the previous reads' heartbeat round to finish.
     /// After that, the leader starts another round in parallel. A lower value reduces read latency

@@ -103,7 +103,11 @@ pub(crate) struct EarlyRead {
 pub(crate) struct Campaign {
     /// The responses so far: for each server, whether it granted its vote.
     pub(crate) votes: BTreeMap<NodeId, bool>,
+    /// The votes for the current term, if this is the pre-vote after a candidacy that has timed out.
+    pub(crate) late_votes: BTreeMap<NodeId, bool>,
     pub(crate) began: Time,
+    /// The time that the latest candidacy took to write its own vote, in microseconds.
+    pub(crate) write_us: u64,
     /// The time to wait for the responses, in microseconds.
     pub(crate) timeout_us: u64,
     pub(crate) deadline: Time,
@@ -130,6 +134,7 @@ pub(crate) struct Leader {
     pub(crate) uncommitted_bytes: usize,
     pub(crate) reads: LeaderReads,
     pub(crate) transfer: Option<Transfer>,
+    pub(crate) disk: LeaderDisk,
 }
 
 impl Leader {
@@ -185,4 +190,20 @@ pub(crate) struct Transfer {
     pub(crate) deadline: Time,
     /// Whether TimeoutNow has been sent to the target.
     pub(crate) sent: bool,
+}
+
+/// A leader's measurements of its own disk.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct LeaderDisk {
+    /// The duration of the latest completed write, in microseconds.
+    pub(crate) write_us: u64,
+    /// The time at which the oldest write in flight counts as stalled. It is `Time::NEVER` until a
+    /// quorum without the leader has stored the entries of that write.
+    pub(crate) write_deadline: Time,
+}
+
+impl LeaderDisk {
+    pub(crate) fn new(write_us: u64) -> LeaderDisk {
+        LeaderDisk { write_us, write_deadline: Time::NEVER }
+    }
 }

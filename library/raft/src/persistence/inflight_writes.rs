@@ -18,13 +18,15 @@ use std::collections::VecDeque;
 
 use crate::{EntryId, HardState, Index, Time, WriteToken};
 
+/// A write in flight.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct PendingWrite {
+pub(crate) struct PendingWrite {
     token: WriteToken,
     hard_state: HardState,
     /// The highest log index that is durable once this write completes. A truncation lowers it.
-    claim: Index,
-    since: Time,
+    pub(crate) claim: Index,
+    /// The time at which the write was requested.
+    pub(crate) since: Time,
 }
 
 /// The hard state and the log prefix that a completed write made durable.
@@ -69,8 +71,8 @@ impl Writes {
         }
     }
 
-    /// The time at which the oldest write in flight was requested.
-    pub(crate) fn oldest_since(&self) -> Option<Time> {
-        self.pending.front().map(|write| write.since)
+    /// The oldest write in flight.
+    pub(crate) fn oldest(&self) -> Option<&PendingWrite> {
+        self.pending.front()
     }
 }

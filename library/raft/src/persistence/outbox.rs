@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use crate::persistence::inflight_writes::Writes;
+use crate::persistence::inflight_writes::{PendingWrite, Writes};
 use crate::{
     AppendReply, Effect, Envelope, Event, HardState, Index, Message, NodeId, RaftLog,
     SnapshotReply, Term, Time, Write, WriteToken,
@@ -180,8 +180,8 @@ impl Outbox {
         self.writes.on_truncated(last_index);
     }
 
-    /// The time at which the oldest write in flight was requested.
-    pub(crate) fn oldest_write_since(&self) -> Option<Time> {
-        self.writes.oldest_since()
+    /// The oldest write in flight.
+    pub(crate) fn oldest_write(&self) -> Option<&PendingWrite> {
+        self.writes.oldest()
     }
 }

@@ -12,4 +12,5 @@ mod paper;
 mod properties;
 mod properties_messages;
 mod properties_schedules;
+mod slow_disks;
 mod transcripts;

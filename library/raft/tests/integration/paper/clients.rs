@@ -322,12 +322,12 @@ fn l4_a_leader_whose_disk_stalls_steps_down() {
     let mut leader = Single::new(3, &[1]);
     let term = leader.lead();
     leader.finish_writes();
-    leader.propose("put x 1");
+    let match_index = leader.propose("put x 1").index;
     let asked = leader.now;
-    while leader.node.role() == RoleKind::Leader {
+    while leader.node.role() == RoleKind::Leader && leader.now.since_us(asked) < 10_000_000 {
         for other in [2, 3] {
-            let round = Round(0);
-            leader.receive_only(other, term.0, Message::HeartbeatReply { round });
+            let stored = tenure_raft::AppendReply::Accepted { match_index };
+            leader.receive_only(other, term.0, Message::AppendEntriesReply(stored));
         }
         leader.run_to_deadline();
     }

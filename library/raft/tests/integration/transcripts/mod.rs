@@ -126,7 +126,7 @@ transcripts! {
     an_old_snapshot_is_ignored
     an_old_write_cannot_vouch_for_a_rewritten_index
     appends_are_sent_ahead_within_a_window
-    candidates_with_slow_disks_back_off
+    an_election_allows_for_slow_disks
     chunks_out_of_order_narrow_the_window
     each_batch_of_reads_has_a_round_of_its_own
     election_and_commit_quorums_can_differ

@@ -102,10 +102,10 @@ impl Timers {
     }
 
     /// Returns when the next entry for the state machine's timer is due, in microseconds of cluster
-    /// time, and the kind of that entry. Returns `None` if this member does not lead, or no timer
-    /// is set.
+    /// time, and the kind of that entry. Returns `None` if the cluster time does not advance at
+    /// this member, or no timer is set.
     fn timer_due<M: StateMachine>(&self, node: &Node, slot: &Slot<M>) -> Option<(u64, Due)> {
-        if node.role() != RoleKind::Leader {
+        if !node.is_clock_running() {
             return None;
         }
         let timer_us = slot.machine()?.next_timer()?.0.saturating_add(self.grace.length_us());
