@@ -112,6 +112,8 @@ pub enum Mark {
     LaneFull,
     /// A leader told a follower that a write which the follower had forwarded never arrived.
     ForwardMissing,
+    /// A leader has sent a follower the result of its lease renewals.
+    ForwardApplied,
     /// Entries that touch many keys were applied by a worker, outside the event loop.
     AppliedBeside,
     /// A watcher received events.
@@ -151,7 +153,7 @@ pub enum Mark {
     SnapshotRequested,
 }
 
-const MARKS: [Mark; 63] = [
+const MARKS: [Mark; 64] = [
     Mark::Elected,
     Mark::LostQuorum,
     Mark::DiskStalled,
@@ -197,6 +199,7 @@ const MARKS: [Mark; 63] = [
     Mark::Unknown,
     Mark::LaneFull,
     Mark::ForwardMissing,
+    Mark::ForwardApplied,
     Mark::AppliedBeside,
     Mark::WatchTold,
     Mark::WatchForgotten,
@@ -314,6 +317,7 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         Observation::Sent { message, .. } => match message {
             PeerMessage::Forward(_) => Mark::Forwarded,
             PeerMessage::ForwardRefused(_) => Mark::ForwardRefused,
+            PeerMessage::ForwardApplied(_) => Mark::ForwardApplied,
             PeerMessage::ForwardMissing(_) => Mark::ForwardMissing,
             PeerMessage::DiskSpace { .. } => Mark::ToldOfSpace,
             _ => return None,

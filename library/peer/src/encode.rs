@@ -39,6 +39,14 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             pb::frame::Body::ForwardRefused(forward_refused(message))
         }
         PeerMessage::ForwardProbe(message) => pb::frame::Body::ForwardProbe(forward_probe(message)),
+        PeerMessage::ForwardApplied(applied) => {
+            pb::frame::Body::ForwardApplied(pb::ForwardApplied {
+                incarnation: applied.incarnation,
+                attempt: applied.attempt,
+                index: applied.index.0,
+                output: applied.output.clone(),
+            })
+        }
         PeerMessage::ForwardMissing(message) => {
             pb::frame::Body::ForwardMissing(forward_missing(message))
         }
@@ -283,6 +291,7 @@ fn forward(forward: &Forward) -> pb::Forward {
         incarnation: forward.incarnation,
         oldest_attempt: forward.oldest_attempt,
         commands: forward.commands.clone(),
+        is_urgent: forward.is_urgent,
     }
 }
 

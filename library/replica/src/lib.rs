@@ -59,8 +59,8 @@ pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::info::MemberInfo;
 pub use message::{
     Acknowledged, BackupProgress, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward,
-    ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogMatch, MembersChanged,
-    PeerMessage, Repair,
+    ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogMatch,
+    MembersChanged, PeerMessage, Repair,
 };
 pub use options::{EarlyCommit, OptionNames, Options};
 pub use placement::types::{

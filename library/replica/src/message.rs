@@ -27,6 +27,8 @@ pub enum PeerMessage {
     ForwardProbe(ForwardProbe),
     /// The leader's response to a `ForwardProbe`: the forwarded writes that it has not received.
     ForwardMissing(ForwardMissing),
+    /// The leader's output for an urgent forwarded write.
+    ForwardApplied(ForwardApplied),
     /// A membership change request, for the leader.
     ChangeMembers(ChangeMembers),
     /// The leader's response to a membership change request.
@@ -203,6 +205,23 @@ pub struct Forward {
     pub oldest_attempt: u64,
     /// The encoded commands with their headers, ascending by the attempt number in the header.
     pub commands: Vec<Bytes>,
+    /// Whether the writes are urgent: they overtake other forwarded writes, and the leader sends
+    /// their outputs back.
+    pub is_urgent: bool,
+}
+
+/// The output of an urgent forwarded write, which the leader has applied. With it, the member that
+/// has forwarded the write can respond before its own log and state have caught up.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForwardApplied {
+    /// The incarnation number (count of starts) of the member that forwarded the write.
+    pub incarnation: u64,
+    /// The attempt number of the write.
+    pub attempt: u64,
+    /// The index of the write's entry.
+    pub index: Index,
+    /// The output, as the state machine has encoded it.
+    pub output: Bytes,
 }
 
 /// The response to forwarded writes that the responder has rejected. It will never append these
@@ -337,6 +356,7 @@ impl PeerMessage {
             | PeerMessage::LogMatch(_)
             | PeerMessage::StateHash { .. } => 0,
             PeerMessage::ExtendTimers(message) => message.command.len(),
+            PeerMessage::ForwardApplied(applied) => applied.output.len(),
             PeerMessage::Repair(Repair::Request(data) | Repair::Response(data)) => data.len(),
         };
         FRAME_BYTES + body_bytes
@@ -354,10 +374,12 @@ impl PeerMessage {
     pub fn is_bulk(&self) -> bool {
         match self {
             PeerMessage::Raft(envelope) => envelope.message.is_bulk(),
+            PeerMessage::Forward(forward) => !forward.is_urgent,
             // A probe shares the lane of the forwards: if it overtook them, it would find their
             // writes missing.
-            PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::Repair(_) => true,
+            PeerMessage::ForwardProbe(_) | PeerMessage::Repair(_) => true,
             PeerMessage::ForwardRefused(_)
+            | PeerMessage::ForwardApplied(_)
             | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)

@@ -15,8 +15,8 @@ use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
     Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, Cursor, KeyCommand,
-    LeaseCommand, Limits, OperationCounts, Rejection, Response, Revision, Snapshot, Store,
-    ValueError, ValueFile,
+    LeaseCommand, LeaseResponse, Limits, OperationCounts, Rejection, Response, Revision, Snapshot,
+    Store, ValueError, ValueFile,
 };
 
 use crate::command::Proposal;
@@ -318,6 +318,31 @@ impl StateMachine for Kv {
         } else {
             Command::Leases(LeaseCommand::Expire { ids: self.store.expired_leases(now.0) })
         }))
+    }
+
+    fn is_urgent(Proposal(command): &Proposal) -> bool {
+        matches!(command, Command::Leases(LeaseCommand::Renew { .. }))
+    }
+
+    /// The encoding is the entry's time and then each TTL, as 64-bit little-endian numbers.
+    fn encode_urgent_output(written: &Written) -> Option<Bytes> {
+        let Ok(Response::Leases(LeaseResponse::Renewed(ttls))) = &written.result else {
+            return None;
+        };
+        let ttls = ttls.iter().flat_map(|ttl_s| ttl_s.to_le_bytes());
+        Some(written.time_us.to_le_bytes().into_iter().chain(ttls).collect())
+    }
+
+    fn decode_urgent_output(&self, Proposal(command): &Proposal, output: &[u8]) -> Option<Written> {
+        let Command::Leases(LeaseCommand::Renew { ids }) = command else { return None };
+        let ([time_us, ttls @ ..], []) = output.as_chunks() else { return None };
+        let ttls: Vec<i64> = ttls.iter().copied().map(i64::from_le_bytes).collect();
+        // As in etcd, the revision is this member's own. A later read here must not show less.
+        (ttls.len() == ids.len()).then(|| Written {
+            result: Ok(Response::Leases(LeaseResponse::Renewed(ttls))),
+            revision: self.store.revision(),
+            time_us: u64::from_le_bytes(*time_us),
+        })
     }
 
     fn is_slow(&self, Proposal(command): &Proposal) -> bool {

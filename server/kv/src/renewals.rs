@@ -58,6 +58,20 @@ pub struct KeptAlive {
     pub time_us: u64,
 }
 
+impl KeptAlive {
+    /// Returns the result with the TTL that is left at the cluster time `now_us`, to the nearest
+    /// second. Clients count a TTL from the response, which may be late. An existing lease keeps at
+    /// least one second, because a TTL of 0 means that it has ended.
+    #[must_use]
+    pub fn at(self, now_us: u64) -> KeptAlive {
+        let age_s = now_us.saturating_sub(self.time_us).saturating_add(500_000) / 1_000_000;
+        KeptAlive {
+            ttl_s: self.ttl_s.saturating_sub_unsigned(age_s).max(self.ttl_s.min(1)),
+            ..self
+        }
+    }
+}
+
 impl<W> Default for Renewals<W> {
     fn default() -> Self {
         Renewals { queued: Vec::new(), in_flight: BTreeSet::new(), not_before: Time(0) }
@@ -164,6 +178,14 @@ mod tests {
         );
         assert!(renewals.begin(Time(INTERVAL_US - 1)).is_none());
         assert_eq!(renewals.begin(Time(INTERVAL_US)).unwrap().proposal(), renew(&[5]));
+    }
+
+    #[test]
+    fn a_late_response_promises_only_the_time_that_is_left() {
+        let left =
+            |ttl_s, age_us: u64| KeptAlive { ttl_s, revision: 1, time_us: 7 }.at(7 + age_us).ttl_s;
+        assert_eq!([0, 499_999, 2_600_000, 60_000_000].map(|us| left(10, us)), [10, 10, 7, 1]);
+        assert_eq!(left(0, 2_000_000), 0);
     }
 
     #[test]

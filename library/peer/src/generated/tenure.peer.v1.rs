@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 28, 29"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 28, 29, 30"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -70,6 +70,8 @@ pub mod frame {
         LatencyProbe(super::LatencyProbe),
         #[prost(message, tag = "29")]
         LatencyReply(super::LatencyReply),
+        #[prost(message, tag = "30")]
+        ForwardApplied(super::ForwardApplied),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -558,6 +560,21 @@ pub struct Forward {
     pub oldest_attempt: u64,
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub commands: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Whether the sender asks for a ForwardApplied for each command. Version 0.1.0 neither sets this
+    /// field nor reads it, and so never receives that frame.
+    #[prost(bool, tag = "5")]
+    pub is_urgent: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForwardApplied {
+    #[prost(fixed64, tag = "1")]
+    pub incarnation: u64,
+    #[prost(uint64, tag = "2")]
+    pub attempt: u64,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub output: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardRefused {

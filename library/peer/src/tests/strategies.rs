@@ -13,8 +13,9 @@ use tenure_replica::identity::{
 use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, ExtendTimers, ExtendTimersReply,
-    Forward, ForwardRefusal, ForwardRefused, LatencyReport, LogMatch, MemberChange, MemberInfo,
-    MembersChanged, PlacementMessage, ProbeId, Repair, RequestId, TransferNotice, TransferReason,
+    Forward, ForwardApplied, ForwardRefusal, ForwardRefused, LatencyReport, LogMatch, MemberChange,
+    MemberInfo, MembersChanged, PlacementMessage, ProbeId, Repair, RequestId, TransferNotice,
+    TransferReason,
 };
 
 use super::node;
@@ -162,7 +163,8 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
     );
     let forward = (any_term(), any::<u64>(), any::<u64>(), vec(any_bytes(100), 0..5)).prop_map(
         |(term, incarnation, oldest_attempt, commands)| {
-            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands })
+            let is_urgent = incarnation % 2 == 0;
+            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands, is_urgent })
         },
     );
     let why = prop_oneof![
@@ -176,6 +178,13 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
             PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why })
         },
     );
+    let applied = (any::<[u64; 2]>(), any_index(), vec(any::<u8>(), 0..20)).prop_map(
+        |([incarnation, attempt], index, output)| {
+            let output = output.into();
+            PeerMessage::ForwardApplied(ForwardApplied { incarnation, attempt, index, output })
+        },
+    );
+    let refused = prop_oneof![refused, applied];
     let space = any::<bool>().prop_map(|is_short| PeerMessage::DiskSpace { is_short });
     let acknowledged =
         (any_term(), vec((any_node(), any_index()), 0..5), any_index(), any::<[u64; 3]>())

@@ -358,6 +358,29 @@ pub trait StateMachine: Send + Sized + 'static {
         false
     }
 
+    // ---- Unstable: urgent commands --------------------------------------------------------------
+
+    /// Whether a command is small and must not be late, like the renewal of a lease. A follower
+    /// forwards such a command ahead of others, and responds with the leader's output. The response
+    /// then waits for the disks of a quorum, but not for the follower's own disk or backlog.
+    #[doc(hidden)]
+    fn is_urgent(command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Encodes the output of an urgent command for the follower that has forwarded the command.
+    #[doc(hidden)]
+    fn encode_urgent_output(output: &Self::Output) -> Option<Bytes> {
+        None
+    }
+
+    /// Decodes the leader's output for `command`, which this state does not contain yet. Returns
+    /// `None` if the bytes are invalid; the follower then waits until it has applied the command.
+    #[doc(hidden)]
+    fn decode_urgent_output(&self, command: &Self::Command, output: &[u8]) -> Option<Self::Output> {
+        None
+    }
+
     // ---- Unstable: the quota and disk space -----------------------------------------------------
 
     /// The approximate size of the state in bytes, which is compared with the option `quota_bytes`.

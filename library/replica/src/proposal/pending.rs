@@ -44,6 +44,8 @@ struct Write {
     stage: Stage,
     /// Whether the write was submitted to a leader that was replaced before it committed the write.
     lost_leader: bool,
+    /// Whether the state machine calls the command urgent.
+    is_urgent: bool,
 }
 
 /// One submission of a write to the leader of one term. Each submission has a new number.
@@ -52,6 +54,7 @@ pub(crate) struct Attempt {
     pub(crate) request: RequestId,
     pub(crate) number: u64,
     pub(crate) command: Bytes,
+    pub(crate) is_urgent: bool,
 }
 
 /// The writes that this member's clients wait for.
@@ -144,10 +147,15 @@ impl PendingProposals {
     pub(crate) fn insert(&mut self, now: Time, deadline: Time, request: RequestId, command: Bytes) {
         self.bytes += command.len();
         let stage = Stage::Parked { not_before: now, refused_in: Term(0) };
-        let write = Write { command, deadline, stage, lost_leader: false };
+        let write = Write { command, deadline, stage, lost_leader: false, is_urgent: false };
         let replaced = self.writes.insert(request, write);
         assert!(replaced.is_none(), "no request id is used twice");
         self.parked += 1;
+    }
+
+    /// Marks a pending write as urgent.
+    pub(crate) fn mark_urgent(&mut self, request: RequestId) {
+        self.writes.get_mut(&request).expect("it waits").is_urgent = true;
     }
 
     /// Returns the encoded command of a pending write.
@@ -269,7 +277,7 @@ impl PendingProposals {
         write.stage = Stage::Proposed { term, attempt: number, is_repeated: false };
         self.offered_bytes += write.command.len();
         self.attempts.insert(number, request);
-        Attempt { request, number, command: write.command.clone() }
+        Attempt { request, number, command: write.command.clone(), is_urgent: write.is_urgent }
     }
 
     /// The time at which the leader must next be asked whether forwarded writes were lost:
@@ -313,7 +321,12 @@ impl PendingProposals {
                 && self.resent.insert(number)
             {
                 *is_repeated = true;
-                repeated.push(Attempt { request, number, command: write.command.clone() });
+                repeated.push(Attempt {
+                    request,
+                    number,
+                    command: write.command.clone(),
+                    is_urgent: write.is_urgent,
+                });
             }
         }
         repeated

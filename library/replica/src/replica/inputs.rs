@@ -127,7 +127,9 @@ impl<M: StateMachine> Replica<M> {
         match message {
             PeerMessage::Raft(envelope) => self.step_raft(from, envelope),
             PeerMessage::Forward(forward) => {
-                self.placement.on_forward_bytes(self.shared.now, from);
+                if !forward.is_urgent {
+                    self.placement.on_forward_bytes(self.shared.now, from);
+                }
                 let level = self.levels.allowed_level(self.slot.cluster());
                 self.requests.on_forward(
                     &mut self.shared,
@@ -145,6 +147,13 @@ impl<M: StateMachine> Replica<M> {
             }
             PeerMessage::ForwardMissing(lacked) => {
                 self.requests.on_forward_missing(&mut self.shared, from, &lacked);
+            }
+            PeerMessage::ForwardApplied(applied) => {
+                // The output may show this member's state, which must not be older than before.
+                if let Some(machine) = self.slot.machine().filter(|_| self.has_caught_up()) {
+                    let level = self.levels.allowed_level(self.slot.cluster());
+                    self.requests.on_forward_applied(&mut self.shared, machine, level, &applied);
+                }
             }
             PeerMessage::ChangeMembers(asked) => {
                 self.membership.on_change_members(&mut self.shared, from, asked);
@@ -304,6 +313,7 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::Raft(envelope) => self.shared.node.on_not_sent(self.shared.now, &envelope),
             // These messages need no action: requests are retried, and reports are repeated.
             PeerMessage::ForwardRefused(_)
+            | PeerMessage::ForwardApplied(_)
             | PeerMessage::ForwardProbe(_)
             | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)

@@ -26,7 +26,8 @@ use crate::disk_space::DiskSpace;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::message::{
-    ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe, ForwardRefused,
+    ExtendTimers, ExtendTimersReply, Forward, ForwardApplied, ForwardMissing, ForwardProbe,
+    ForwardRefused,
 };
 use crate::pending_reads::PendingReads;
 use crate::proposal::command::{Conditions, ProposalId};
@@ -186,9 +187,9 @@ impl Requests {
         self.writes.oldest_attempt_in(term)
     }
 
-    /// Whether a client of this member waits for the given proposal.
+    /// Whether a client waits for this member's output of the given proposal.
     pub(super) fn awaits(&self, proposal: ProposalId) -> bool {
-        self.writes.awaits(proposal)
+        self.writes.awaits(proposal) || self.forwarded.awaits(proposal)
     }
 
     pub(super) fn on_applied<M: StateMachine>(
@@ -196,7 +197,18 @@ impl Requests {
         shared: &mut Shared<M>,
         outcome: Outcome<M::Output>,
     ) {
+        self.forwarded.on_applied(shared, &outcome);
         self.writes.on_applied(shared, outcome);
+    }
+
+    pub(super) fn on_forward_applied<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        machine: &M,
+        level: FeatureLevel,
+        applied: &ForwardApplied,
+    ) {
+        self.writes.on_forward_applied(shared, machine, level, applied);
     }
 
     /// Records that a snapshot, whose last entry has `term`, has replaced the state.

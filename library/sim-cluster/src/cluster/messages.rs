@@ -201,6 +201,7 @@ fn is_question(message: &PeerMessage) -> bool {
         }
         PeerMessage::Raft(envelope) => matches!(envelope.message, Message::ReadIndex { .. }),
         PeerMessage::ForwardRefused(_)
+        | PeerMessage::ForwardApplied(_)
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }

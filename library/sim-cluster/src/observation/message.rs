@@ -5,7 +5,8 @@ use std::fmt;
 use tenure_raft::{Envelope, Message, NodeId};
 use tenure_replica::takeover::TakeoverMessage;
 use tenure_replica::{
-    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefused, PeerMessage, Repair,
+    Acknowledged, Forward, ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefused,
+    PeerMessage, Repair,
 };
 
 /// A wrapper that displays a peer message in the notation of traces.
@@ -22,7 +23,9 @@ impl fmt::Display for ShownMessage<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.message {
             PeerMessage::Raft(envelope) => fmt_envelope(envelope, f),
-            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands }) => {
+            PeerMessage::Forward(Forward {
+                term, incarnation, oldest_attempt, commands, ..
+            }) => {
                 write!(
                     f,
                     "{} → {} Forward for {term} incarnation {incarnation} \
@@ -30,6 +33,13 @@ impl fmt::Display for ShownMessage<'_> {
                     self.from,
                     self.to,
                     commands.len()
+                )
+            }
+            PeerMessage::ForwardApplied(ForwardApplied { incarnation, attempt, index, .. }) => {
+                write!(
+                    f,
+                    "{} → {} ForwardApplied incarnation {incarnation} attempt {attempt} at {index}",
+                    self.from, self.to
                 )
             }
             PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why }) => {
@@ -126,7 +136,7 @@ pub fn kind_of(message: &PeerMessage) -> isize {
     match message {
         PeerMessage::Raft(_) => 0,
         PeerMessage::Forward(_) => 1,
-        PeerMessage::ForwardRefused(_) => 2,
+        PeerMessage::ForwardRefused(_) | PeerMessage::ForwardApplied(_) => 2,
         PeerMessage::ForwardProbe(_) => 3,
         PeerMessage::ForwardMissing(_) => 4,
         PeerMessage::ChangeMembers(_) => 5,

@@ -342,6 +342,7 @@ fn a_lost_membership_request_is_retried() {
         PeerMessage::Raft(_)
         | PeerMessage::Forward(_)
         | PeerMessage::ForwardRefused(_)
+        | PeerMessage::ForwardApplied(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
         | PeerMessage::Takeover(_)

@@ -6,7 +6,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prometheus_client::metrics::counter::Counter;
 use tenure_kv::{KeptAlive, Kv, Proposal, Renewals, Written};
-use tenure_raft::Time;
+use tenure_raft::{ClusterTime, Time};
 use tenure_runtime::{Failure, Member};
 use tenure_store::{Command, LeaseCommand, LeaseResponse, Response};
 use tokio::sync::{mpsc, oneshot};
@@ -23,6 +23,9 @@ const MAX_QUEUED: usize = 1 << 16;
 /// Maximum concurrent renewal requests to etcd's leader for one batch during a migration. Each
 /// request renews one lease.
 const MAX_FORWARDED: usize = 8;
+
+/// The delay of a response that does not change a TTL in whole seconds.
+const NEGLIGIBLE_DELAY: Duration = Duration::from_millis(500);
 
 /// A client's request to renew a lease.
 pub(crate) struct Renewal {
@@ -72,8 +75,9 @@ async fn run(
         let due = async { sleep_until(started + Duration::from_micros(deadline.0)).await };
         tokio::select! {
             biased;
-            Some((batch, written)) = in_flight.next() => {
+            Some((batch, (written, now))) = in_flight.next() => {
                 for (renewal, result) in renewals.finish(batch, written) {
+                    let result = result.map(|kept| kept.at(now.0));
                     renewed.inc_by(result.is_ok().into());
                     // The client may have disconnected.
                     let _ = renewal.reply.send(result);
@@ -87,18 +91,27 @@ async fn run(
     }
 }
 
-/// Executes a batch of renewals.
+/// Executes a batch of renewals. Also returns the cluster time afterwards, if the batch has taken
+/// long enough for that to shorten the TTLs, and otherwise zero.
 async fn renew(
     member: &Member<Kv>,
     predecessor: Option<&dyn Predecessor>,
     batch: Proposal,
-) -> Result<Written, Failure> {
+) -> (Result<Written, Failure>, ClusterTime) {
     if let Some(predecessor) = predecessor.filter(|it| it.is_followed())
-        && let Some(written) = forward(member, predecessor, &batch).await?
+        && let Some(outcome) = forward(member, predecessor, &batch).await.transpose()
     {
-        return Ok(written);
+        return (outcome, ClusterTime(0));
     }
-    member.propose_guarded(batch, None).await
+    let began = Instant::now();
+    let outcome = member.propose_guarded(batch, None).await;
+    if began.elapsed() < NEGLIGIBLE_DELAY {
+        return (outcome, ClusterTime(0));
+    }
+    match member.inspect(tenure_kv::Replica::cluster_time).await {
+        Ok(now) => (outcome, now),
+        Err(failure) => (Err(failure), ClusterTime(0)),
+    }
 }
 
 /// Forwards a batch of renewals to etcd's leader during a migration. Returns `None` if the member

@@ -84,6 +84,7 @@ impl Checker for Calm {
                 message:
                     PeerMessage::Forward(_)
                     | PeerMessage::ForwardRefused(_)
+                    | PeerMessage::ForwardApplied(_)
                     | PeerMessage::ForwardProbe(_)
                     | PeerMessage::ForwardMissing(_),
                 ..

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use tenure_raft::{Node, NodeId, ProposeError, Term, Time};
 
 use crate::apply::Outcome;
@@ -12,14 +13,15 @@ use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::message::{
-    Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
+    Forward, ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
+    PeerMessage,
 };
-use crate::proposal::command::{self, Conditions, ProposalId};
+use crate::proposal::command::{self, Body, Conditions, ProposalId};
 use crate::proposal::pending::{Attempt, PendingProposals};
 use crate::replica::proposal_rules::ProposalRules;
 use crate::replica::shared::Shared;
 use crate::request::{Failure, Reply, RequestId};
-use crate::{Identity, Options};
+use crate::{FeatureLevel, Identity, Options};
 
 /// The total size of pending writes at which further writes are rejected, in bytes. The leader has
 /// its own, lower limit on uncommitted entries.
@@ -102,6 +104,7 @@ impl Writes {
         {
             return Err(Failure::TooManyRequests);
         }
+        let is_urgent = M::is_urgent(command);
         let fits_any_level = !rules.has_schema && command::level_of::<M>(command).0 == 1;
         let command = command::try_encode::<M>(shared.own_proposal(), command, conditions)
             .map_err(|reason| {
@@ -122,6 +125,9 @@ impl Writes {
         };
         let deadline = shared.now.after(shared.options.request_timeout_us);
         self.pending.insert(shared.now, deadline, request, command);
+        if is_urgent {
+            self.pending.mark_urgent(request);
+        }
         Ok(())
     }
 
@@ -241,24 +247,12 @@ impl Writes {
     ) {
         let oldest_attempt = self.pending.oldest_attempt();
         let incarnation = shared.identity.incarnation;
-        let mut commands = Vec::new();
-        let mut bytes = 0;
-        let mut messages = Vec::new();
-        for attempt in attempts {
-            if bytes > 0 && bytes + attempt.command.len() > shared.options.max_forward_bytes {
-                messages.push(std::mem::take(&mut commands));
-                bytes = 0;
+        let (urgent, others) = attempts.into_iter().partition(|attempt| attempt.is_urgent);
+        for (attempts, is_urgent) in [(urgent, true), (others, false)] {
+            for commands in batches(attempts, shared.options.max_forward_bytes) {
+                let forward = Forward { term, incarnation, oldest_attempt, commands, is_urgent };
+                shared.send(leader_id, PeerMessage::Forward(forward));
             }
-            bytes += attempt.command.len();
-            commands.push(attempt.command);
-        }
-        if !commands.is_empty() {
-            messages.push(commands);
-        }
-        for commands in messages {
-            let message =
-                PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands });
-            shared.send(leader_id, message);
         }
     }
 
@@ -345,6 +339,28 @@ impl Writes {
         }
     }
 
+    /// Responds to an urgent write with the leader's output, unless it is finished already.
+    pub(super) fn on_forward_applied<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        machine: &M,
+        level: FeatureLevel,
+        applied: &ForwardApplied,
+    ) {
+        let is_own = applied.incarnation == shared.identity.incarnation;
+        let Some(request) = self.pending.request_of(applied.attempt).filter(|_| is_own) else {
+            return;
+        };
+        let decoded = self.pending.command(request).map(|it| command::decode::<M>(it, level));
+        if let Some(Ok((_, Body::Machine(command)))) = decoded
+            && let Some(output) = machine.decode_urgent_output(&command, &applied.output)
+        {
+            self.pending.remove(request);
+            let reply = Reply::Write(Ok(output));
+            shared.push(Job::Reply { request, reply, index: applied.index });
+        }
+    }
+
     /// Fails the writes that an installed snapshot, whose last entry has `term`, may contain.
     pub(super) fn on_state_replaced<M: StateMachine>(
         &mut self,
@@ -384,4 +400,23 @@ impl Writes {
             self.fail_write(shared, request, failure);
         }
     }
+}
+
+/// Divides the commands of `attempts` into messages of at most `max_bytes`, or of a single command.
+fn batches(attempts: Vec<Attempt>, max_bytes: usize) -> Vec<Vec<Bytes>> {
+    let mut messages = Vec::new();
+    let mut commands = Vec::new();
+    let mut bytes = 0;
+    for attempt in attempts {
+        if bytes > 0 && bytes + attempt.command.len() > max_bytes {
+            messages.push(std::mem::take(&mut commands));
+            bytes = 0;
+        }
+        bytes += attempt.command.len();
+        commands.push(attempt.command);
+    }
+    if !commands.is_empty() {
+        messages.push(commands);
+    }
+    messages
 }
