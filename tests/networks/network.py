@@ -17,6 +17,7 @@ from tests.harness.processes import run
 from tests.harness.waiting import eventually
 
 HUB = "10.9.0.254"
+PACKAGES = ("curl", "dnsmasq-base", "haproxy", "nftables", "openssl", "python3-seccomp")
 
 within_a_minute = functools.partial(eventually, seconds=60, interval=0.5)
 
@@ -126,17 +127,17 @@ class Machine(Member):
 
 
 class Network(Cluster):
-    """Three machines with members that do not run until `start`.
+    """Machines with members that do not run until `start`.
 
     The calling thread stays in the network until the sandbox closes, and cannot download there.
     """
 
-    def __init__(self, sandbox, system):
+    def __init__(self, sandbox, system, size=3):
         super().__init__(sandbox, 0, system=system)
         self.system = system
         self._proxy = None
         programs.tenure()
-        programs.debian("curl", "dnsmasq-base", "haproxy", "nftables", "openssl", "python3-seccomp")
+        programs.debian(*PACKAGES)
         sandbox.enter_context(private_network())
         sandbox.enter_context(private_mounts())
         self._isolate_files()
@@ -145,7 +146,7 @@ class Network(Cluster):
             f"address add {HUB}/24 dev hub",
             "address add fd09::fe/64 dev hub nodad",
         )
-        self.members = [Machine(self, number) for number in (1, 2, 3)]
+        self.members = [Machine(self, number) for number in range(1, size + 1)]
 
     def wait_healthy(self):
         wait_serving(*self.members)

@@ -1,4 +1,4 @@
-"""A network whose links have a delay, a bandwidth and a maximum packet size. Needs Go."""
+"""A network whose links have a delay, a bandwidth, a maximum packet size and loss. Needs Go."""
 
 import contextlib
 import itertools
@@ -18,11 +18,11 @@ CONGESTION_CONTROL = os.environ.get("CONGESTION_CONTROL", "cubic")
 class RoutedNetwork(Network):
     """A network in which all packets between members pass through the program in `router`."""
 
-    def __init__(self, sandbox, system, kbit_per_s=100_000):
+    def __init__(self, sandbox, system, kbit_per_s=100_000, size=3):
         router = programs.go("tests", "./networks/router")
         self._clients = programs.go("tests", "./networks/clients")
         self._kbit_per_s = kbit_per_s
-        super().__init__(sandbox, system)
+        super().__init__(sandbox, system, size)
 
         ip("tuntap add wan mode tun")
         self._router = sandbox.start("router", router, "wan", stdin=subprocess.PIPE, bufsize=0)
@@ -35,9 +35,10 @@ class RoutedNetwork(Network):
             source.ip(f"route add {target.ipv4} via {HUB} congctl {CONGESTION_CONTROL}")
             self.one_way(source, target)
 
-    def one_way(self, source, target, delay_ms=10, kbit_per_s=None, mtu=1500):
+    def one_way(self, source, target, delay_ms=10, kbit_per_s=None, mtu=1500, loss_percent=0):
         """Sets one direction of a link. Packets larger than `mtu` are dropped without notice."""
-        fields = [source.number, target.number, delay_ms, kbit_per_s or self._kbit_per_s, mtu]
+        kbit_per_s = kbit_per_s or self._kbit_per_s
+        fields = [source.number, target.number, delay_ms, kbit_per_s, mtu, loss_percent]
         self._router.popen.stdin.write(" ".join(map(str, fields)).encode() + b"\n")
 
     def both_ways(self, first, second, **settings):

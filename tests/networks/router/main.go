@@ -1,18 +1,22 @@
 //go:build linux
 
-// Router gives the links between machines a delay, a bandwidth and a maximum packet size. It reads
-// IPv4 packets from a TUN device, and writes them back later or never, so it needs no netem.
+// Router gives the links between machines a delay, a bandwidth, a maximum packet size and random
+// loss. It reads IPv4 packets from a TUN device, and writes them back later or never, so it needs
+// no netem.
 //
 // Each line of its input sets one direction of a link. Machines are named by the last byte of their
 // addresses:
 //
-//	FROM TO DELAY_MS KBIT_PER_S MAX_PACKET_BYTES
+//	FROM TO DELAY_MS KBIT_PER_S MAX_PACKET_BYTES [LOSS_PERCENT]
 package main
 
 import (
+	"bufio"
 	"fmt"
 	"log"
+	"math/rand/v2"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,14 +32,14 @@ type packet struct {
 }
 
 type link struct {
-	delayMs, kbitPerS, maxPacketBytes int
-	idleAt                            time.Time
-	inFlight                          chan packet
+	delayMs, kbitPerS, maxPacketBytes, lossPercent int
+	idleAt                                         time.Time
+	inFlight                                       chan packet
 }
 
 func (l *link) send(bytes []byte) {
 	wait := max(0, time.Until(l.idleAt))
-	if len(bytes) > l.maxPacketBytes || wait > maxQueue {
+	if len(bytes) > l.maxPacketBytes || wait > maxQueue || rand.IntN(100) < l.lossPercent {
 		return
 	}
 	l.idleAt = time.Now().Add(wait + time.Duration(8*len(bytes))*time.Millisecond/time.Duration(l.kbitPerS))
@@ -76,11 +80,11 @@ func main() {
 			mutex.Unlock()
 		}
 	}()
-	for {
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		// The appended field is the default of the loss.
+		fields := strings.NewReader(lines.Text() + " 0")
 		var ends [2]byte
-		if _, err := fmt.Scan(&ends[0], &ends[1]); err != nil {
-			return
-		}
+		must(fmt.Fscan(fields, &ends[0], &ends[1]))
 		mutex.Lock()
 		l := links[ends]
 		if l == nil {
@@ -88,7 +92,7 @@ func main() {
 			links[ends] = l
 			go l.deliver(device)
 		}
-		must(fmt.Scan(&l.delayMs, &l.kbitPerS, &l.maxPacketBytes))
+		must(fmt.Fscan(fields, &l.delayMs, &l.kbitPerS, &l.maxPacketBytes, &l.lossPercent))
 		mutex.Unlock()
 	}
 }
