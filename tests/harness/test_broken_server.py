@@ -17,6 +17,7 @@ CASES = {
     "tests/disks": "tmpfs",
     "tests/endurance": "resources",
     "tests/etcd": "both_clients_save",
+    "tests/fault_map": "standstill and tenure-cpu",
     "tests/faults": "single-threaded",
     "tests/lab": "smoke",
     "tests/limits": "before_the_quota",
