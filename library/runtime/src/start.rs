@@ -217,8 +217,8 @@ impl<M: StateMachine> RecoveredMember<M> {
             option_names: options.option_names,
             check_invariants: host.is_simulated(),
         };
-        let event_loop =
-            runtime.handle().spawn(event_loop::run(replica, context).instrument(host.span()));
+        let event_loop = host.clone().on_cpu(Box::pin(event_loop::run(replica, context)));
+        let event_loop = runtime.handle().spawn(event_loop.instrument(host.span()));
         let (report, end) = watch::channel(None);
         let supervisor = Supervisor {
             event_loop,

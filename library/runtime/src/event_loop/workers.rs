@@ -189,13 +189,13 @@ impl LogThread {
             let (begun, is_write) = match self.worker.pick(&mut self.given) {
                 Some(job) => {
                     let is_write = matches!(job, LogJob::Write { .. });
-                    (self.worker.begin(job)?, is_write)
+                    (self.host.with_sync_latency(|| self.worker.begin(job)).await?, is_write)
                 }
                 None => (self.worker.retry()?, false),
             };
             if let Some(begun) = begun {
                 self.host.disk_latency().await;
-                let done = self.worker.finish(begun)?;
+                let done = self.host.with_sync_latency(|| self.worker.finish(begun)).await?;
                 if is_write {
                     self.metrics.on_fsync(started.elapsed());
                 }
@@ -222,7 +222,7 @@ impl LogThread {
             if self.worker.lacks_space() && self.tried_at.elapsed() >= SPACE_RETRY {
                 self.worker.try_again();
             }
-            if !self.worker.prepare(PREPARE_BYTES)? {
+            if !self.host.with_sync_latency(|| self.worker.prepare(PREPARE_BYTES)).await? {
                 continue;
             }
             let lacks_space = self.worker.lacks_space();
@@ -338,7 +338,8 @@ async fn run_record(
             assert_eq!(record.identity, identity, "a process never changes its identity");
             unsaved = Some(record);
         }
-        match unsaved.as_ref().map_or(Ok(()), |record| record.update(&disk)) {
+        let save = || unsaved.as_ref().map_or(Ok(()), |record| record.update(&disk));
+        match host.with_sync_latency(save).await {
             Ok(()) => unsaved = None,
             // On a full disk, retry later but report the record as saved. Otherwise connections
             // would wait for space, and the cluster may need them to free some.
@@ -380,6 +381,7 @@ async fn run_apply<M: StateMachine>(
 ) -> Result<(), String> {
     while let Some(job) = queue.recv().await {
         host.disk_latency().await;
+        host.apply_latency().await;
         let done = host.run_job(|| job.run()).await;
         if returns.send(Returned::Apply(done)).is_err() {
             break;

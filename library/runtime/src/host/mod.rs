@@ -14,7 +14,7 @@ use std::io;
 use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, UNIX_EPOCH};
@@ -317,7 +317,7 @@ impl Host {
                 .unwrap_or_else(|panic| Poll::Ready(Err(panicked(name, &*panic))))
         });
         if self.is_simulated() || self.group.is_some() {
-            let caught = caught.instrument(self.span());
+            let caught = self.clone().on_cpu(caught).instrument(self.span());
             self.executor(kind, name)?.handle().spawn(async move { on_end(caught.await) });
             return Ok(());
         }
@@ -341,7 +341,7 @@ impl Host {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> T {
         if self.group.is_none() || self.is_simulated() {
-            return job();
+            return self.with_sync_latency(job).await;
         }
         let span = Span::current();
         let joined = tokio::task::spawn_blocking(move || span.in_scope(job)).await;
@@ -376,6 +376,30 @@ impl Host {
     pub async fn disk_latency(&self) {
         if let Some(process) = &self.process {
             process.disk_latency().await;
+        }
+    }
+
+    /// Runs `job`. In a simulation, then waits for as long as the job's syncs take.
+    pub(crate) async fn with_sync_latency<T>(&self, job: impl FnOnce() -> T) -> T {
+        match &self.process {
+            None => job(),
+            Some(process) => process.with_sync_latency(job).await,
+        }
+    }
+
+    /// Waits for the latency of a simulated state machine. Returns immediately on a real host.
+    pub(crate) async fn apply_latency(&self) {
+        if let Some(process) = &self.process {
+            process.apply_latency().await;
+        }
+    }
+
+    /// Runs `work`, which makes no progress while a simulated process is paused.
+    pub(crate) async fn on_cpu<F: Future>(self, work: F) -> F::Output {
+        let work = pin!(work);
+        match &self.process {
+            None => work.await,
+            Some(process) => process.on_cpu(work).await,
         }
     }
 

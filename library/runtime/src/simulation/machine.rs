@@ -11,7 +11,9 @@ use tenure_disk::{Crash, MemoryDisk};
 use tokio::time::Instant;
 
 use super::process::Process;
-use super::world::{Filter, LimitedLink, LinkFault, LinkLimits, MachineState, World, sorted};
+use super::world::{
+    CpuThrottle, Filter, LimitedLink, LinkFault, LinkLimits, MachineState, World, sorted,
+};
 
 /// A simulated network of machines. Clones refer to the same network.
 #[derive(Clone)]
@@ -74,6 +76,24 @@ impl SimulatedWorld {
     pub fn set_link_limits(&self, from: &Machine, to: &Machine, limits: LinkLimits) {
         let link = LimitedLink { limits, idle_at: Instant::now() };
         self.0.change(|state| state.links.insert([from.address, to.address], link));
+    }
+
+    /// The limits of the link from `from` to `to`.
+    pub fn link_limits(&self, from: &Machine, to: &Machine) -> LinkLimits {
+        self.0.lock().limits([from.address, to.address])
+    }
+
+    /// Sets a fixed delay for the packets from `from` to `to`, in addition to that of
+    /// [`Machine::set_link_delay`]. [`Self::heal`] keeps it.
+    pub fn set_link_delay(&self, from: &Machine, to: &Machine, delay: Duration) {
+        self.0.change(|state| state.link_delays.insert([from.address, to.address], delay));
+    }
+
+    /// Sets the percentage of the packets from `from` to `to` that are lost. TCP retransmits them
+    /// with exponential backoff, and breaks the connection if one takes 3 s. A loss of 100 % cuts
+    /// the link in both directions. [`Self::heal`] keeps the loss.
+    pub fn set_packet_loss(&self, from: &Machine, to: &Machine, percent: u8) {
+        self.0.change(|state| state.packet_loss.insert([from.address, to.address], percent));
     }
 
     /// Removes the limits of all links.
@@ -140,6 +160,30 @@ impl Machine {
     /// Sets a fixed delay that is added to each job of the machine's disk.
     pub fn set_disk_delay(&self, delay: Duration) {
         self.change(|machine| machine.disk_delay = delay);
+    }
+
+    /// Sets the time that each sync of a running member's log, checkpoints or record takes. Unlike
+    /// [`Self::set_disk_delay`], it delays no reads, and it also applies to the syncs in progress,
+    /// so `Duration::MAX` stalls them until the next call.
+    pub fn set_sync_delay(&self, delay: Duration) {
+        self.change(|machine| machine.sync_delay = delay);
+    }
+
+    /// Sets the time that a member's worker takes for each job of
+    /// [slow commands](crate::StateMachine::is_slow). `Duration::MAX` stalls the worker until the
+    /// next call.
+    pub fn set_apply_delay(&self, delay: Duration) {
+        self.change(|machine| machine.apply_delay = delay);
+    }
+
+    /// Pauses the machine's process for `pause` at the start of each `period`, beginning now. A
+    /// `pause` of zero ends the throttling, and one of a whole period is a standstill.
+    ///
+    /// In a pause, a member's event loop and workers do not run, and its sockets send nothing. TCP
+    /// does not time out. Other tasks can still read sockets, and their timers fire.
+    pub fn set_cpu_throttle(&self, pause: Duration, period: Duration) {
+        let throttle = CpuThrottle { since: Instant::now(), pause, period };
+        self.change(|machine| machine.cpu_throttle = (!pause.is_zero()).then_some(throttle));
     }
 
     /// Stalls the machine's disk, or lets it resume.

@@ -8,17 +8,18 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_disk::MemoryDisk;
+use tenure_disk::{MemoryDisk, Operation};
 use tenure_net::Url;
 use tenure_net::socket::{self, RemoteAddr, Socket, SocketListener};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::world::{Filter, LinkFault, State, World};
+use super::world::{Filter, LinkFault, SILENCE_TIMEOUT, State, World};
 
 /// The wall-clock time at which a simulation begins, as a duration since the Unix epoch.
 const EPOCH: Duration = Duration::from_hours(500_000);
@@ -26,12 +27,12 @@ const EPOCH: Duration = Duration::from_hours(500_000);
 const BACKLOG: usize = 4096;
 const SOCKET_BUFFER_BYTES: usize = 32 << 10;
 const MAX_PACKET_BYTES: usize = 16 << 10;
-/// The packet size on a link with limited bandwidth, so that large messages arrive gradually.
+/// The packet size on a slow or lossy link, so that large messages arrive gradually.
 const SLOW_PACKET_BYTES: usize = 1448;
 /// The queueing delay that one connection can cause on a link with limited bandwidth.
 const QUEUE_TIME: Duration = Duration::from_millis(250);
-/// The time after which a connection breaks if packets cannot pass between its machines.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time after which TCP first retransmits a lost SYN.
+const SYN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A simulated process: one run of a program on a machine, until the next crash.
 #[derive(Clone)]
@@ -116,6 +117,31 @@ impl Process {
             .await;
     }
 
+    /// Runs `job`, and then waits for as long as its syncs take.
+    pub(crate) async fn with_sync_latency<T>(&self, job: impl FnOnce() -> T) -> T {
+        let before = self.sync_count();
+        let output = job();
+        let syncs = self.sync_count().saturating_sub(before) as u32;
+        let delay =
+            |state: &mut State| state.machine(self.address).sync_delay.saturating_mul(syncs);
+        self.world.wait_for(delay).await;
+        output
+    }
+
+    fn sync_count(&self) -> u64 {
+        let count =
+            |disk: &MemoryDisk| disk.count(Operation::Sync) + disk.count(Operation::SyncDirectory);
+        self.world.lock().machine(self.address).directories.values().map(count).sum()
+    }
+
+    pub(crate) async fn apply_latency(&self) {
+        self.world.wait_for(|state| state.machine(self.address).apply_delay).await;
+    }
+
+    pub(crate) async fn on_cpu<F: Future>(&self, work: Pin<&mut F>) -> F::Output {
+        self.world.on_cpu(self.address, work).await
+    }
+
     /// Resolves a URL to the address of a simulated machine and a port. Loopback and unspecified
     /// addresses refer to this process's machine.
     fn resolve(&self, url: &Url) -> io::Result<SocketAddr> {
@@ -148,8 +174,13 @@ impl Process {
         let target = self.resolve(url)?;
         let ends = [self.address, target.ip()];
         let is_dropped = |state: &State| state.firewall.get(&ends) == Some(&Filter::Drop);
-        self.world.until(|state| state.is_linked(ends) && !is_dropped(state)).await;
-        let latency = self.world.lock().latency(ends);
+        self.on_cpu(pin!(self.world.until(|state| state.is_linked(ends) && !is_dropped(state))))
+            .await;
+        let latency = {
+            let mut state = self.world.lock();
+            let lost = state.retransmission_delay(ends);
+            state.latency(ends) + if lost.is_zero() { lost } else { lost.max(SYN_TIMEOUT) }
+        };
         sleep(latency).await;
 
         let [(client, near), (server, far)] = std::array::from_fn(|_| duplex(SOCKET_BUFFER_BYTES));
@@ -180,12 +211,21 @@ fn epoch(state: &mut State, address: IpAddr) -> u64 {
     machine.process + machine.resets
 }
 
+/// A packet in flight.
+struct Packet {
+    arrival: Instant,
+    /// The payload, which is empty at the end of the stream.
+    bytes: Vec<u8>,
+    /// Whether all retransmissions are lost too, so that the sender gives up at `arrival`.
+    is_lost: bool,
+}
+
 /// The network side of a simulated connection, which forwards packets between the two ends.
 struct Connection {
     world: Arc<World>,
     ends: [IpAddr; 2],
     epochs: [u64; 2],
-    /// Notified when one end gives up on a packet that is too large for the link.
+    /// Notified when one end gives up on a packet that is lost, or too large for the link.
     timed_out: Notify,
 }
 
@@ -224,33 +264,38 @@ impl Connection {
         }
     }
 
-    /// Waits for a packet, and returns it with its time of arrival. It is empty at the end of the
-    /// stream. Cancel safe.
+    /// Waits until the sender sends a packet. Cancel safe.
     async fn next_packet(
         &self,
         direction: [IpAddr; 2],
         from: &mut ReadHalf<DuplexStream>,
-    ) -> io::Result<(Instant, Vec<u8>)> {
-        let is_slow = self.world.lock().limits(direction).bytes_per_s.is_some();
+    ) -> io::Result<Packet> {
+        let is_slow = {
+            let state = self.world.lock();
+            state.limits(direction).bytes_per_s.is_some() || state.loss_percent(direction) > 0
+        };
         // Occasionally send a short packet, so that frames are split at arbitrary bytes.
         let max_bytes = match self.world.lock().random.below(1024) {
             short @ 1..32 => short,
             _ if is_slow => SLOW_PACKET_BYTES as u64,
             _ => MAX_PACKET_BYTES as u64,
         };
-        let mut packet = Vec::with_capacity(MAX_PACKET_BYTES);
-        from.take(max_bytes).read_buf(&mut packet).await?;
+        let mut bytes = Vec::with_capacity(MAX_PACKET_BYTES);
+        self.world.on_cpu(direction[0], pin!(from.take(max_bytes).read_buf(&mut bytes))).await?;
         let mut state = self.world.lock();
-        Ok((state.transmit(direction, packet.len()) + state.latency(self.ends), packet))
+        let retransmission = state.retransmission_delay(direction);
+        let sent = state.transmit(direction, bytes.len()) + retransmission;
+        let is_lost = retransmission == SILENCE_TIMEOUT;
+        Ok(Packet { arrival: sent + state.latency(direction), bytes, is_lost })
     }
 
     /// Returns the number of bytes that may follow a packet before that packet has arrived.
     fn window_bytes(&self, direction: [IpAddr; 2]) -> usize {
         let mut state = self.world.lock();
-        let delay = state.link_delay(self.ends);
+        let delay = state.link_delay(direction);
         match state.limits(direction).bytes_per_s {
             Some(rate) => rate.get() as usize * (delay + QUEUE_TIME).as_millis() as usize / 1000,
-            None if delay.is_zero() => 0,
+            None if delay.is_zero() && state.loss_percent(direction) == 0 => 0,
             // If each packet waited for the one before it, its latency would be up to twice the
             // delay.
             None => usize::MAX,
@@ -265,14 +310,14 @@ impl Connection {
         mut to: WriteHalf<DuplexStream>,
     ) -> io::Result<()> {
         const MAX_IN_FLIGHT: usize = 64;
-        let mut in_flight = VecDeque::<(Instant, Vec<u8>)>::new();
+        let mut in_flight = VecDeque::<Packet>::new();
         loop {
-            let (arrival, packet) = match in_flight.pop_front() {
+            let Packet { arrival, bytes, is_lost } = match in_flight.pop_front() {
                 Some(next) => next,
                 None => self.next_packet(direction, &mut from).await?,
             };
             let window_bytes = self.window_bytes(direction);
-            while in_flight.iter().map(|(_, it)| it.len()).sum::<usize>() < window_bytes
+            while in_flight.iter().map(|it| it.bytes.len()).sum::<usize>() < window_bytes
                 && in_flight.len() < MAX_IN_FLIGHT
                 && let Ok(next) = timeout_at(arrival, self.next_packet(direction, &mut from)).await
             {
@@ -280,10 +325,11 @@ impl Connection {
             }
             sleep_until(arrival).await;
             let fits = |state: &mut State| {
-                state.limits(direction).max_packet_bytes.is_none_or(|max| packet.len() <= max)
+                state.limits(direction).max_packet_bytes.is_none_or(|max| bytes.len() <= max)
             };
-            if !fits(&mut self.world.lock())
-                && timeout(SILENCE_TIMEOUT, self.world.until(fits)).await.is_err()
+            if is_lost
+                || !fits(&mut self.world.lock())
+                    && timeout(SILENCE_TIMEOUT, self.world.until(fits)).await.is_err()
             {
                 self.timed_out.notify_one();
                 return Err(ErrorKind::TimedOut.into());
@@ -291,11 +337,11 @@ impl Connection {
             let is_stalled =
                 |state: &State| state.link_faults.get(&direction) == Some(&LinkFault::Stalled);
             self.world.until(|state| state.is_linked(self.ends) && !is_stalled(state)).await;
-            self.world.record((self.ends, packet.len()));
-            if packet.is_empty() {
+            self.world.record((self.ends, bytes.len()));
+            if bytes.is_empty() {
                 return to.shutdown().await;
             }
-            to.write_all(&packet).await?;
+            to.write_all(&bytes).await?;
         }
     }
 }

@@ -1,18 +1,26 @@
 //! The state that all machines of a simulation share.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use tenure_disk::MemoryDisk;
 use tenure_net::socket::Incoming;
 use tenure_random::Random;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
+
+/// The time after which a connection breaks if packets cannot pass between its machines.
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Linux's minimum retransmission timeout, which is added to the round-trip time.
+const MIN_RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) struct World {
     pub(super) started: Instant,
@@ -32,6 +40,10 @@ pub(super) struct State {
     pub(super) link_faults: BTreeMap<[IpAddr; 2], LinkFault>,
     /// The links that have limits, by sender and receiver.
     pub(super) links: BTreeMap<[IpAddr; 2], LimitedLink>,
+    /// The fixed delays of single links, by sender and receiver.
+    pub(super) link_delays: BTreeMap<[IpAddr; 2], Duration>,
+    /// The percentage of the packets that each link loses, by sender and receiver.
+    pub(super) packet_loss: BTreeMap<[IpAddr; 2], u8>,
     trace: DefaultHasher,
 }
 
@@ -74,6 +86,25 @@ pub(super) struct LimitedLink {
     pub(super) idle_at: Instant,
 }
 
+/// A pause of a machine's process at the start of each period.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct CpuThrottle {
+    pub(super) since: Instant,
+    pub(super) pause: Duration,
+    pub(super) period: Duration,
+}
+
+impl CpuThrottle {
+    /// The time until the process runs again; zero if it runs now.
+    fn remaining_pause(self) -> Duration {
+        if self.pause >= self.period {
+            return Duration::MAX;
+        }
+        let phase_ns = self.since.elapsed().as_nanos() % self.period.as_nanos();
+        self.pause.saturating_sub(Duration::from_nanos(phase_ns as u64))
+    }
+}
+
 #[derive(Default)]
 pub(super) struct MachineState {
     pub(super) is_off: bool,
@@ -90,6 +121,11 @@ pub(super) struct MachineState {
     pub(super) link_delay: Duration,
     /// The fixed delay that is added to each disk job.
     pub(super) disk_delay: Duration,
+    /// The time that each sync of a file or a directory takes.
+    pub(super) sync_delay: Duration,
+    /// The time that each job of the apply worker takes.
+    pub(super) apply_delay: Duration,
+    pub(super) cpu_throttle: Option<CpuThrottle>,
     /// The offset of the machine's wall clock, in microseconds; positive if the clock is ahead.
     pub(super) clock_offset_us: i64,
 }
@@ -103,6 +139,8 @@ impl World {
             link_faults: BTreeMap::new(),
             links: BTreeMap::new(),
             firewall: BTreeMap::new(),
+            link_delays: BTreeMap::new(),
+            packet_loss: BTreeMap::new(),
             trace: DefaultHasher::new(),
         };
         World { started: Instant::now(), state: Mutex::new(state), changed: Notify::new() }
@@ -130,6 +168,44 @@ impl World {
         }
     }
 
+    /// Waits for the time that `delay` returns. A change of that time also applies to this wait, so
+    /// that a stall ends when it is lifted.
+    pub(super) async fn wait_for(&self, delay: impl Fn(&mut State) -> Duration) {
+        let began = Instant::now();
+        loop {
+            let current = delay(&mut self.lock());
+            let remaining = current.saturating_sub(began.elapsed());
+            if remaining.is_zero() {
+                return;
+            }
+            let _ = timeout(remaining, self.until(|state| delay(state) != current)).await;
+        }
+    }
+
+    /// Runs `work`, but does not poll it while the process at `address` is paused. Cancel safe if
+    /// `work` is.
+    pub(super) async fn on_cpu<F: Future>(
+        &self,
+        address: IpAddr,
+        mut work: Pin<&mut F>,
+    ) -> F::Output {
+        loop {
+            let until_paused = poll_fn(|context| {
+                let throttle = self.lock().machine(address).cpu_throttle;
+                match throttle.filter(|it| !it.remaining_pause().is_zero()) {
+                    Some(throttle) => Poll::Ready(Err(throttle)),
+                    None => work.as_mut().poll(context).map(Ok),
+                }
+            });
+            let throttle = match until_paused.await {
+                Ok(output) => return output,
+                Err(throttle) => throttle,
+            };
+            let changed = self.until(|state| state.machine(address).cpu_throttle != Some(throttle));
+            let _ = timeout(throttle.remaining_pause(), changed).await;
+        }
+    }
+
     /// Adds an event and the current time to the hash that shows whether two simulation runs were
     /// identical.
     pub(super) fn record(&self, event: impl Hash) {
@@ -149,6 +225,29 @@ impl State {
         ends.iter().all(is_on)
             && !self.cuts.contains(&sorted(ends))
             && !self.has_fault(ends, LinkFault::Dropped)
+            && [ends, [ends[1], ends[0]]].iter().all(|&way| self.loss_percent(way) < 100)
+    }
+
+    pub(super) fn loss_percent(&self, direction: [IpAddr; 2]) -> u8 {
+        self.packet_loss.get(&direction).copied().unwrap_or(0)
+    }
+
+    /// Draws the time that TCP needs to retransmit the next packet, with exponential backoff. It is
+    /// zero if the packet is not lost, and [`SILENCE_TIMEOUT`] if TCP gives up.
+    pub(super) fn retransmission_delay(&mut self, direction: [IpAddr; 2]) -> Duration {
+        let percent = self.loss_percent(direction);
+        // A link that loses everything counts as cut, which holds its packets back.
+        if percent == 0 || percent >= 100 {
+            return Duration::ZERO;
+        }
+        let round_trip = self.link_delay(direction) + self.link_delay([direction[1], direction[0]]);
+        let mut backoff = MIN_RETRANSMISSION_TIMEOUT + round_trip;
+        let mut delay = Duration::ZERO;
+        while delay < SILENCE_TIMEOUT && self.random.percent(percent.into()) {
+            delay += backoff;
+            backoff *= 2;
+        }
+        delay.min(SILENCE_TIMEOUT)
     }
 
     /// Whether either direction between two machines has `fault`.
@@ -174,13 +273,14 @@ impl State {
         link.idle_at
     }
 
-    /// The fixed part of the latency between two machines.
-    pub(super) fn link_delay(&mut self, ends: [IpAddr; 2]) -> Duration {
-        ends.iter().map(|&end| self.machine(end).link_delay).sum()
+    /// The fixed part of the latency from one machine to another.
+    pub(super) fn link_delay(&mut self, direction: [IpAddr; 2]) -> Duration {
+        let own = self.link_delays.get(&direction).copied().unwrap_or_default();
+        own + direction.iter().map(|&end| self.machine(end).link_delay).sum::<Duration>()
     }
 
-    /// Draws the latency of the next packet between two machines, in whole milliseconds, which is
-    /// the resolution of tokio's timers.
+    /// Draws the latency of the next packet from one machine to another, in whole milliseconds,
+    /// which is the resolution of tokio's timers.
     pub(super) fn latency(&mut self, ends: [IpAddr; 2]) -> Duration {
         let [first, second] = ends.map(|end| self.machine(end).max_delay);
         let fixed = self.link_delay(ends);
