@@ -7,7 +7,8 @@
 //!
 //! The modules, from the bottom up, are `plan` (the choices of a seed), `rules`, `report` (their
 //! verdicts), `server` (a supervised process), `cluster`, `faults`, `clients`, `backup`,
-//! `bad_links`, `operator`, and `script` (the sequence of a run).
+//! `bad_links`, `operator`, and `script` (the sequence of a run). The [`fault_map`] runs single
+//! faults instead of seeds, and compares what clients see with a control.
 #![forbid(unsafe_code)]
 #![expect(
     clippy::same_functions_in_if_condition,
@@ -22,6 +23,7 @@ mod bucket;
 mod clients;
 mod cluster;
 mod coverage;
+pub mod fault_map;
 mod faults;
 mod firewall;
 mod operator;
