@@ -1,4 +1,4 @@
-//! The command that runs seeds of the whole-server simulation.
+//! The command that runs seeds of the whole-server simulation, or its fault map.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -7,7 +7,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-use clap::Parser;
+use clap::{Args, Parser, Subcommand};
+use tenure_server_sim::fault_map::{self, Cell, Verdict};
 use tenure_server_sim::{Coverage, Outcome, Plan, Rule, elapsed, play};
 use tenure_verdicts::Table;
 use tracing_subscriber::fmt::format::Writer;
@@ -22,7 +23,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// if none is played, or if a rule skips more than a fifth of the runs that contain its subject.
 #[derive(Parser)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+#[command(args_conflicts_with_subcommands = true)]
 struct Arguments {
+    #[command(subcommand)]
+    mode: Option<Mode>,
     /// The first seed
     #[arg(long, default_value_t = 1)]
     from: u64,
@@ -56,12 +60,52 @@ struct Arguments {
     jobs: Option<usize>,
 }
 
+#[derive(Subcommand)]
+enum Mode {
+    /// Run each cell of the fault map with the defaults and without adaptive mechanisms; exit with
+    /// 1 if clients fare worse with the defaults
+    Map(MapArguments),
+}
+
+#[derive(Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+struct MapArguments {
+    /// Run only the cells whose name contains this text, in which ^ and $ match the ends of the
+    /// name; if repeated, the name must contain each
+    #[arg(long, value_name = "TEXT")]
+    only: Vec<String>,
+    /// Combine all timings, weaknesses and sizes, which triples the number of cells
+    #[arg(long)]
+    exhaustive: bool,
+    /// The first seed of each cell
+    #[arg(long, default_value_t = 1)]
+    from: u64,
+    /// The number of seeds over which a verdict other than "level" must hold
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..))]
+    runs: u64,
+    /// Print all cells, not only the worse ones
+    #[arg(long)]
+    all: bool,
+    /// Print the names of the cells, and exit
+    #[arg(long)]
+    list: bool,
+    /// Print the log of the servers, the fault and the clients
+    #[arg(long)]
+    log: bool,
+    /// How many cells to run at a time; by default one for each core, and always one with --log
+    #[arg(long)]
+    jobs: Option<usize>,
+}
+
 fn parse_rule(name: &str) -> Result<Rule, &'static str> {
     Rule::from_name(name).ok_or("there is no such rule; see --rules")
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if let Some(Mode::Map(arguments)) = &arguments.mode {
+        return run_map(arguments);
+    }
     if arguments.rules {
         for rule in Rule::ALL {
             println!("{}{}", rule.name(), if rule.is_exempt() { " exempt" } else { "" });
@@ -69,12 +113,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if arguments.log {
-        let timer: fn(&mut Writer<'_>) -> std::fmt::Result =
-            |out| write!(out, "{:8.3}", elapsed().as_secs_f64());
-        tracing_subscriber::fmt().with_timer(timer).with_ansi(false).with_target(false).init();
+        start_log();
     }
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let jobs = if arguments.log { 1 } else { arguments.jobs.unwrap_or(cores) };
     let began = Instant::now();
     let taken = AtomicU64::new(0);
     let played = AtomicU64::new(0);
@@ -100,7 +140,7 @@ fn main() -> ExitCode {
             simulated_ms.fetch_add(outcome.duration.as_millis() as u64, Relaxed);
         }
     };
-    std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
+    run_on_threads(if arguments.log { Some(1) } else { arguments.jobs }, work);
     let played = played.into_inner();
     let failed = failed.into_inner();
     let table = table.into_inner().expect("no thread panics");
@@ -125,6 +165,60 @@ fn main() -> ExitCode {
     let has_passed =
         failed == 0 && played > 0 && blind.is_empty() && unjudged.is_empty() && is_covered;
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn start_log() {
+    let timer: fn(&mut Writer<'_>) -> std::fmt::Result =
+        |out| write!(out, "{:8.3}", elapsed().as_secs_f64());
+    tracing_subscriber::fmt().with_timer(timer).with_ansi(false).with_target(false).init();
+}
+
+/// Runs `work` on `jobs` threads at once, by default on one for each core.
+fn run_on_threads(jobs: Option<usize>, work: impl Fn() + Sync) {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| (0..jobs.unwrap_or(cores)).for_each(|_| drop(scope.spawn(&work))));
+}
+
+fn run_map(arguments: &MapArguments) -> ExitCode {
+    let mut cells = Cell::all(arguments.exhaustive);
+    cells.retain(|cell| arguments.only.iter().all(|text| format!("^{cell}$").contains(text)));
+    if arguments.list {
+        for cell in &cells {
+            println!("{cell}");
+        }
+        return ExitCode::SUCCESS;
+    }
+    if arguments.log {
+        start_log();
+    }
+    let began = Instant::now();
+    let taken = AtomicU64::new(0);
+    let verdicts = Mutex::new(Vec::new());
+    run_on_threads(if arguments.log { Some(1) } else { arguments.jobs }, || {
+        while let Some(&cell) = cells.get(taken.fetch_add(1, Relaxed) as usize) {
+            match fault_map::compare(cell, arguments.from..arguments.from + arguments.runs) {
+                Ok(comparison) => {
+                    if arguments.all || arguments.log || comparison.verdict() == Verdict::Worse {
+                        println!("{cell} {comparison}");
+                    }
+                    verdicts.lock().expect("no thread panics").push(comparison.verdict());
+                }
+                Err(violation) => {
+                    println!("{cell} FAILS {}: {}", violation.checker, violation.what)
+                }
+            }
+        }
+    });
+    let verdicts = verdicts.into_inner().expect("no thread panics");
+    let [better, level, worse] = [Verdict::Better, Verdict::Level, Verdict::Worse]
+        .map(|verdict| verdicts.iter().filter(|&&it| it == verdict).count());
+    let failed = cells.len() - verdicts.len();
+    println!(
+        "{} cells in {:.1} s: {better} better, {level} level, {worse} worse, {failed} failed",
+        cells.len(),
+        began.elapsed().as_secs_f64()
+    );
+    if worse + failed == 0 && !cells.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Returns a table with a row for each rule that is on.

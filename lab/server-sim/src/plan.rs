@@ -477,6 +477,21 @@ impl Plan {
         }
     }
 
+    /// Returns a plan without features, faults and steps, whose servers have the default sizes.
+    pub(crate) fn empty(seed: u64, members: usize) -> Plan {
+        Plan {
+            members,
+            is_declared: false,
+            bootstrap: Bootstrap::Together,
+            steps: Vec::new(),
+            features: Vec::new(),
+            faults: Vec::new(),
+            snapshot_count: 10_000,
+            catch_up_entries: 5000,
+            ..Plan::from_seed(seed)
+        }
+    }
+
     /// Whether a rollback can give the cluster two logs.
     pub(crate) fn may_fork(&self) -> bool {
         let forks = [Disaster::Split, Disaster::MajorityRolledBack].map(Step::Disaster);

@@ -68,6 +68,16 @@ pub fn elapsed() -> Duration {
 /// Runs a plan on the calling thread, and returns its outcome. With `only_rule`, the violations of
 /// all other rules are ignored.
 pub fn play(plan: &Plan, only_rule: Option<Rule>) -> Outcome {
+    simulate(plan, only_rule, script::run).0
+}
+
+/// Runs `script` on a new cluster. Also returns the script's result, unless a violation has ended
+/// the run early.
+pub(crate) fn simulate<F: Future<Output: 'static> + 'static>(
+    plan: &Plan,
+    only_rule: Option<Rule>,
+    script: impl FnOnce(Rc<Cluster>) -> F,
+) -> (Outcome, Option<F::Output>) {
     report_panics();
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);
@@ -84,15 +94,15 @@ pub fn play(plan: &Plan, only_rule: Option<Rule>) -> Outcome {
         STARTED.set(Some(Instant::now()));
         let cluster = Rc::new(Cluster::new(plan, report.clone()));
         let tasks = LocalSet::new();
-        let mut scenario = tasks.spawn_local(script::run(cluster.clone()));
+        let mut scenario = tasks.spawn_local(script(cluster.clone()));
         let end = async {
             tokio::select! {
                 biased;
-                () = report.ended() => {}
-                _ = &mut scenario => {}
+                () = report.ended() => None,
+                result = &mut scenario => result.ok(),
             }
         };
-        tasks.run_until(end).await;
+        let result = tasks.run_until(end).await;
         report.pass(Rule::Assertion);
         if cfg!(tokio_unstable) {
             report.pass(Rule::NoBusyLoop);
@@ -101,13 +111,14 @@ pub fn play(plan: &Plan, only_rule: Option<Rule>) -> Outcome {
         }
         let verdicts = report.verdicts();
         let coverage = Coverage::from_run(&cluster.events.borrow(), &verdicts);
-        Outcome {
+        let outcome = Outcome {
             violation: report.violation(),
             verdicts,
             coverage,
             duration: cluster.simulation.elapsed(),
             trace_hash: cluster.simulation.trace_hash(),
-        }
+        };
+        (outcome, result)
     });
     STARTED.set(None);
     drop(runtime);

@@ -81,7 +81,8 @@ pub(crate) struct Server {
     pub(crate) member_name: RefCell<Option<String>>,
     /// Whether the next process starts with `--keep-leases`.
     pub(crate) keep_leases: Cell<bool>,
-    /// Whether the next process starts without early commit, relays and leader placement.
+    /// Whether the next process starts without the adaptive mechanisms: early commit, relays,
+    /// leader placement and draining.
     pub(crate) is_plain: Cell<bool>,
     /// Whether the server's next start imitates the next release, in a run that tests an upgrade.
     pub(crate) is_upgraded: Cell<bool>,
@@ -467,7 +468,7 @@ impl Server {
                 .then(|| ROOT.parse().expect("a password")),
             watch_progress_notify_interval: Duration::from_secs(1),
             imitates_next_release: self.is_upgraded.get(),
-            drain_without_leader: if self.plan.has(Feature::NoDraining) {
+            drain_without_leader: if self.is_plain.get() || self.plan.has(Feature::NoDraining) {
                 Draining::Off
             } else if self.plan.has(Feature::DrainedStreams) {
                 Draining::All

@@ -50,8 +50,8 @@ async fn check_draining(
     let require = |holds, what: String| cluster.report.require(holds, Rule::ClientsLeave, || what);
     require(other_end.is_err(), format!("a watch in the quorum ends with {other_end:?}"));
     let error = end.ok().map(|status| status.as_ref().and_then(error_of));
-    let ends_streams = cluster.uses(Feature::DrainedStreams) && !cluster.uses(Feature::NoDraining);
-    let expected = ends_streams.then_some(ApiError::Draining);
+    let drains = !cluster.uses(Feature::NoDraining) && !victim.is_plain.get();
+    let expected = (drains && cluster.uses(Feature::DrainedStreams)).then_some(ApiError::Draining);
     require(
         error == expected.map(Some),
         format!("a watch at {} ends with {error:?}", victim.name()),
@@ -67,7 +67,7 @@ async fn check_draining(
     }
     let written = client.with_timeout(client.kv().put(put("cut-off", ""))).await;
     let is_refused = written.as_ref().err().and_then(error_of) == Some(ApiError::NoLeader);
-    require(is_refused != cluster.uses(Feature::NoDraining), format!("a put gets {written:?}"));
+    require(is_refused == drains, format!("a put gets {written:?}"));
 }
 
 /// Opens a watch at a member. Returns the client, and a future of the error that ends the watch.

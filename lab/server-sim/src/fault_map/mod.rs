@@ -1,9 +1,82 @@
-//! The clients of the fault map, and the comparison of what they see.
-#![expect(dead_code, reason = "the cells that run these clients follow")]
+//! The fault map: single faults, enumerated, and judged only by what clients see.
+//!
+//! Each [`Cell`] runs on two fresh clusters: one with the default flags, and a control without the
+//! adaptive mechanisms. No mechanism may leave clients worse off than they are without it.
+//!
+//! The modules, from the bottom up, are `verdict` (figures and their comparison), `channel` (gRPC
+//! as etcd's Go client speaks it), `client`, `load` and `cell`.
 
+mod cell;
 mod channel;
 mod client;
 mod load;
 mod verdict;
 
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use tenure_workload::Violation;
+
+pub use self::cell::Cell;
+use self::load::Load;
 pub use self::verdict::{Comparison, Figures, GroupFigures, Verdict};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
+use crate::faults;
+use crate::plan::Plan;
+use crate::rules::Rule;
+use crate::run::simulate;
+
+/// The memory of each machine: enough that no limit derived from it affects the load.
+const MEMORY_BYTES: u64 = 1 << 30;
+
+/// Runs a cell with the defaults and as the control, once for each of `seeds`, or until the verdict
+/// is level.
+///
+/// # Errors
+///
+/// Fails if a server panics or exits, or if the cluster does not start.
+pub fn compare(cell: Cell, seeds: impl IntoIterator<Item = u64>) -> Result<Comparison, Violation> {
+    let mut comparison = Comparison::default();
+    for seed in seeds {
+        comparison.defaults.push(run(cell, seed, false)?);
+        comparison.control.push(run(cell, seed, true)?);
+        if comparison.verdict() == Verdict::Level {
+            break;
+        }
+    }
+    Ok(comparison)
+}
+
+fn run(cell: Cell, seed: u64, is_control: bool) -> Result<Figures, Violation> {
+    let side = if is_control { "the control" } else { "the defaults" };
+    tracing::info!("map: {cell} with seed {seed} and {side}");
+    let plan = Plan::empty(seed, cell.members);
+    let (outcome, figures) = simulate(&plan, None, |cluster| script(cluster, cell, is_control));
+    if let Some(mut violation) = outcome.violation {
+        violation.what = format!("{} (seed {seed}, {side})", violation.what);
+        return Err(violation);
+    }
+    let figures = figures.expect("only a violation ends a run early");
+    tracing::info!("map: {side}: {figures}");
+    Ok(figures)
+}
+
+async fn script(cluster: Rc<Cluster>, cell: Cell, is_control: bool) -> Figures {
+    for server in &cluster.servers {
+        server.is_plain.set(is_control);
+        server.memory_bytes.store(MEMORY_BYTES, Ordering::Relaxed);
+        server.start();
+    }
+    cluster.settle().await;
+    let start = cluster.retry(async |_| {
+        // The roles follow the election, because move-leader would suspend leader placement.
+        let mut servers = cluster.servers.clone();
+        servers.rotate_left(faults::leader(&cluster).await?.index);
+        let indexes: Vec<_> = servers.iter().map(|server| server.index).collect();
+        Some((servers, Load::start(&cluster.dialer.host, &indexes).await.ok()?))
+    });
+    let (servers, load) =
+        cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "clients start", start).await;
+    let faults = cell.play(&cluster.simulation, &servers);
+    Box::pin(load.run(cell.traffic(), cluster.split_random(), faults)).await
+}

@@ -1,6 +1,7 @@
 //! Faults of processes, disks and the network. Faults may overlap, and may cause the loss of the
 //! quorum.
 
+pub(crate) mod impairment;
 pub(crate) mod lasting;
 mod partial;
 pub(crate) mod placement;

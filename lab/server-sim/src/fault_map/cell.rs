@@ -1,0 +1,151 @@
+//! The cells of the map: their dimensions, their names, and the course of their faults.
+
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tenure_runtime::simulation::SimulatedWorld;
+use tokio::time::sleep;
+
+use super::load::Traffic;
+use crate::faults::impairment::{self, Impairment, Kind, LinkImpairment, Severity, Target};
+use crate::server::Server;
+
+const WARM_UP: Duration = Duration::from_secs(3);
+const RECOVERY: Duration = Duration::from_secs(8);
+
+/// One fault in one cluster. Its name is `size/kind/severity/target/timing[/weakness]`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Cell {
+    pub(super) members: usize,
+    kind: Kind,
+    severity: Severity,
+    target: Target,
+    timing: Timing,
+    weakness: Option<Weakness>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Timing {
+    Moment,
+    Lasting,
+    Recurring,
+    /// Long enough to show whether a bad transfer of leadership is undone.
+    Minute,
+}
+
+/// A condition that holds throughout a run, and under which the first leader serves all calls.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Weakness {
+    /// The followers send at 200 kbit/s.
+    ThinFollowers,
+    /// The leader's links have a delay of 40 ms each way.
+    DistantLeader,
+    /// The followers send at 400 kbit/s, which is less than one client puts at the leader.
+    LargePuts,
+}
+
+impl Cell {
+    /// Returns the cells of the map. To keep it short, a weakness and five members are combined
+    /// only with lasting faults, and not with each other, unless `is_exhaustive` is set.
+    pub fn all(is_exhaustive: bool) -> Vec<Cell> {
+        let mut cells = Vec::new();
+        for members in [1, 3, 5] {
+            for weakness in [None, Some(Weakness::ThinFollowers), Some(Weakness::DistantLeader)] {
+                for timing in [Timing::Moment, Timing::Lasting, Timing::Recurring] {
+                    let is_included = match (members, weakness) {
+                        (1, Some(_)) => false,
+                        (1 | 3, None) => true,
+                        (3, Some(_)) | (_, None) => is_exhaustive || timing == Timing::Lasting,
+                        _ => is_exhaustive,
+                    };
+                    if is_included {
+                        cells.extend(Cell::all_faults(members, timing, weakness));
+                    }
+                }
+            }
+        }
+        // Leader placement prefers the followers for their latency, but they cannot carry the load.
+        cells.push(Cell {
+            members: 3,
+            kind: Kind::Delay,
+            severity: Severity::Mild,
+            target: Target::Leader,
+            timing: Timing::Minute,
+            weakness: Some(Weakness::LargePuts),
+        });
+        cells
+    }
+
+    fn all_faults(members: usize, timing: Timing, weakness: Option<Weakness>) -> Vec<Cell> {
+        let mut cells = Vec::new();
+        for kind in Kind::ALL {
+            for severity in Severity::ALL {
+                let cell = |&target| Cell { members, kind, severity, target, timing, weakness };
+                cells.extend(kind.targets(members).iter().map(cell));
+            }
+        }
+        cells
+    }
+
+    pub(super) fn traffic(self) -> Traffic {
+        if self.weakness == Some(Weakness::LargePuts) {
+            Traffic::LargePutsAtLeader
+        } else {
+            Traffic::Spread
+        }
+    }
+
+    /// Plays the warm-up, the fault and the recovery. The first of `servers` is the leader at the
+    /// start. The fault does not follow leadership, so that the control meets the same one.
+    pub(super) async fn play(self, world: &SimulatedWorld, servers: &[Rc<Server>]) {
+        let (times, seconds) = match self.timing {
+            Timing::Moment => (1, 5),
+            Timing::Lasting => (1, 20),
+            Timing::Recurring => (3, 4),
+            Timing::Minute => (1, 60),
+        };
+        let duration = Duration::from_secs(seconds);
+        self.leave_only_weakness(world, servers);
+        for time in 0..times {
+            sleep(if time == 0 { WARM_UP } else { duration }).await;
+            Impairment::new(self.kind, self.severity).impose(world, servers, self.target);
+            sleep(duration).await;
+            tracing::info!("fault: ends");
+            self.leave_only_weakness(world, servers);
+        }
+        sleep(RECOVERY).await;
+    }
+
+    fn leave_only_weakness(self, world: &SimulatedWorld, servers: &[Rc<Server>]) {
+        impairment::lift_all(world, servers);
+        for from in servers {
+            for to in servers {
+                world.set_link_fault(&from.machine, &to.machine, None);
+            }
+        }
+        let (fault, target) = match self.weakness {
+            None => return,
+            Some(Weakness::ThinFollowers) => (LinkImpairment::KbitPerS(200), Target::Followers),
+            Some(Weakness::LargePuts) => (LinkImpairment::KbitPerS(400), Target::Followers),
+            Some(Weakness::DistantLeader) => {
+                (LinkImpairment::Delay(Duration::from_millis(40)), Target::Leader)
+            }
+        };
+        Impairment::Link(fault).impose(world, servers, target);
+    }
+}
+
+impl fmt::Display for Cell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Cell { members, kind, severity, target, timing, weakness } = self;
+        let name = format!("{members}/{kind:?}/{severity:?}/{target:?}/{timing:?}").to_lowercase();
+        let suffix = match weakness {
+            None => "",
+            Some(Weakness::ThinFollowers) => "/thin-followers",
+            Some(Weakness::DistantLeader) => "/distant-leader",
+            Some(Weakness::LargePuts) => "/large-puts",
+        };
+        f.pad(&(name + suffix))
+    }
+}
