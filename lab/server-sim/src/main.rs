@@ -204,7 +204,7 @@ fn run_map(arguments: &MapArguments) -> ExitCode {
                     verdicts.lock().expect("no thread panics").push(comparison.verdict());
                 }
                 Err(violation) => {
-                    println!("{cell} FAILS {}: {}", violation.checker, violation.what)
+                    println!("{cell} FAILS {}: {}", violation.checker, violation.what);
                 }
             }
         }
