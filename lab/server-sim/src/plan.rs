@@ -289,6 +289,17 @@ kinds! {
         Throttle,
         /// The links from a member drop large packets.
         DropLargePackets,
+        /// Each sync takes up to seconds. This and the following faults are those of the fault map,
+        /// with any of its severities and targets.
+        SlowSyncs,
+        /// Processes are paused for a share of each period.
+        StarveCpu,
+        /// The apply worker is slow.
+        SlowApply,
+        /// Links between members have a fixed delay.
+        DelayLinks,
+        /// Links between members lose packets.
+        LosePackets,
     }
 }
 
@@ -433,6 +444,8 @@ impl Fault {
             Self::MoveLeader,
             Self::Throttle,
             Self::DropLargePackets,
+            Self::DelayLinks,
+            Self::LosePackets,
         ];
         members > 1 || !needs_peers.contains(&self)
     }

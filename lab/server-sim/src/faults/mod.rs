@@ -15,6 +15,7 @@ use tenure_runtime::simulation::{Crash, LinkLimits};
 use tenure_workload::Client;
 use tokio::time::{Instant, sleep};
 
+use self::impairment::{Impairment, Kind, LinkImpairment, Severity};
 use self::partial::{PartialPartition, await_service};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
 use crate::coverage::Event;
@@ -173,7 +174,28 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
         }
         Fault::DropLargePackets => limit_uplinks(cluster, &server, BLACK_HOLE),
         Fault::MoveLeader => transfer(cluster, &server, &others[0]).await,
+        Fault::SlowSyncs => impair(cluster, Kind::Disk, server, others, random),
+        Fault::StarveCpu => impair(cluster, Kind::Cpu, server, others, random),
+        Fault::SlowApply => impair(cluster, Kind::Apply, server, others, random),
+        Fault::DelayLinks => impair(cluster, Kind::Delay, server, others, random),
+        Fault::LosePackets => impair(cluster, Kind::Loss, server, others, random),
     }
+}
+
+/// Imposes a fault of the map with a random severity and target. `server` has the leader's role.
+fn impair(
+    cluster: &Cluster,
+    kind: Kind,
+    server: Rc<Server>,
+    mut others: Vec<Rc<Server>>,
+    random: &mut Random,
+) {
+    let mut impairments = Severity::ALL.map(|severity| Impairment::new(kind, severity)).to_vec();
+    // Stalled links belong to the partial partitions, which outlast these faults.
+    impairments.retain(|&it| it != Impairment::Link(LinkImpairment::Stall));
+    others.insert(0, server);
+    let target = random.pick(kind.targets(others.len()));
+    random.pick(&impairments).impose(&cluster.simulation, &others, target);
 }
 
 /// Tries once to make `target` the leader.
@@ -198,7 +220,7 @@ fn heal(cluster: &Cluster) {
     tracing::info!("fault: all end");
     cluster.control_plane.is_flaky.set(false);
     cluster.simulation.heal();
-    cluster.simulation.clear_link_limits();
+    impairment::lift_all(&cluster.simulation, &cluster.servers);
     for server in &cluster.servers {
         server.machine.set_max_delay(Duration::ZERO);
         server.machine.set_disk_stalled(false);
