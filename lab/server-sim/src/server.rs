@@ -475,6 +475,7 @@ impl Server {
             } else {
                 Draining::NewCalls
             },
+            steps_down_at_stall: !self.is_plain.get(),
             peer_relay: !self.is_plain.get(),
             leader_placement: !self.is_plain.get(),
             early_commit: if self.is_plain.get() {
@@ -564,5 +565,6 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         zookeeper: tenure_zookeeper::Options::default(),
         backup: None,
         imitates_next_release: false,
+        steps_down_at_stall: true,
     }
 }

@@ -13,6 +13,7 @@ mod failure_detector;
 mod feature_level;
 mod first_term;
 mod force_new_cluster;
+mod health;
 pub mod identity;
 mod job;
 mod lane;
@@ -42,6 +43,7 @@ pub use checkpoint::worker::CheckpointWorker;
 pub use database::DatabaseError;
 pub use feature_level::{FeatureLevel, Incompatible, opaque_paths};
 pub use force_new_cluster::ForcedCluster;
+pub use health::report::{LatencyReport, ProbeId};
 pub use identity::next_log_hash;
 pub use identity::{Identity, IdentityError, MemberRecord};
 pub use job::Job;
@@ -64,8 +66,8 @@ pub use message::{
 };
 pub use options::{EarlyCommit, OptionNames, Options};
 pub use placement::types::{
-    AutomaticTransfer, Impediment, LatencyReport, LeaderPlacement, PlacementMessage, ProbeId,
-    TransferNotice, TransferReason,
+    AutomaticTransfer, Impediment, LeaderPlacement, PlacementMessage, TransferNotice,
+    TransferReason,
 };
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
 pub use recovery::{RecoveredStorage, RecoveryError, Start, Started, prepare_log, recover, start};

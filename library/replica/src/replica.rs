@@ -21,7 +21,8 @@
 //! | [`Integrity`] | the scrub, repairs, the comparisons of the members' states and logs |
 //! | [`Membership`] | pending membership changes, this member's published attributes |
 //! | [`Peers`] | the member's record, handshakes, the bootstrap, the failure detector |
-//! | [`Placement`] | measured latencies and progress, all leadership transfers |
+//! | [`Health`] | the measurements of this member, and the reports of its peers |
+//! | [`Placement`] | all leadership transfers |
 //! | [`Levels`] | this release's feature level and schema, raising the cluster's level |
 //! | [`Takeover`] | the status of an inherited state, the members' reports of theirs |
 //!
@@ -41,14 +42,15 @@
 
 mod applier;
 mod halt;
+mod health;
 mod inputs;
 mod integrity;
 pub mod invariants;
-mod lag;
 mod levels;
 mod membership;
 mod peers;
 mod placement;
+mod probes;
 mod proposal_rules;
 mod requests;
 mod shared;
@@ -68,8 +70,8 @@ use tenure_raft::{
 
 use self::applier::Applier;
 pub use self::halt::Halt;
+use self::health::Health;
 use self::integrity::Integrity;
-use self::lag::LagDetector;
 use self::levels::Levels;
 use self::membership::Membership;
 use self::peers::Peers;
@@ -106,7 +108,7 @@ pub struct Replica<M: StateMachine> {
     membership: Membership,
     peers: Peers,
     placement: Placement,
-    lag: LagDetector,
+    health: Health,
     levels: Levels,
     takeover: Takeover,
     /// The reason why this member must stop, once there is one.
@@ -151,7 +153,8 @@ impl<M: StateMachine> Replica<M> {
             inherit_log(&mut node);
         }
         let requests = Requests::new(&identity, node.current_term());
-        let placement = Placement::new(&node, &options, seed, now);
+        let health = Health::new(&options, seed, now);
+        let placement = Placement::new(&node, &options);
         let integrity = Integrity::new(now, &options);
         let takeover = Takeover::new(state.cluster.inheritance);
         let mut replica = Replica {
@@ -164,7 +167,7 @@ impl<M: StateMachine> Replica<M> {
             membership: Membership::default(),
             peers,
             placement,
-            lag: LagDetector::default(),
+            health,
             levels,
             takeover,
             halt: None,
@@ -182,6 +185,12 @@ impl<M: StateMachine> Replica<M> {
     /// [`Job::Reply`](crate::Job::Reply) with the returned id.
     pub fn propose(&mut self, now: Time, command: &M::Command) -> RequestId {
         self.propose_if(now, command, Conditions::default())
+    }
+
+    /// Reports for how long the next proposal has waited in the caller's admission control, in
+    /// microseconds. Its client has waited for that time too, so it counts for leader placement.
+    pub fn on_admitted(&mut self, waited_us: u64) {
+        self.health.on_admitted(waited_us);
     }
 
     /// Proposes a command like [`Self::propose`], to be executed only if `conditions` hold.
@@ -308,14 +317,18 @@ impl<M: StateMachine> Replica<M> {
         target: Option<NodeId>,
     ) -> Result<(), TransferError> {
         self.shared.observe(now);
-        self.placement.on_transfer_request(&mut self.shared, target)
+        if self.placement.on_transfer_request(&mut self.shared, target)? {
+            self.health.speed_up(self.shared.now);
+            self.probe();
+        }
+        Ok(())
     }
 
     /// Reports a reason why this member should not lead, and returns whether a transfer has begun.
     /// The report may be repeated for as long as the reason lasts.
     pub fn report_impediment(&mut self, now: Time, impediment: Impediment) -> bool {
         self.shared.observe(now);
-        self.placement.on_impediment(&mut self.shared, impediment)
+        self.give_way_for(impediment)
     }
 
     /// Marks this member as about to stop, so that leader placement no longer chooses it.

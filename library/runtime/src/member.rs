@@ -86,19 +86,24 @@ impl<M: StateMachine> Member<M> {
     /// The [`ProposeError`] says whether the command may have been applied. Without a quorum, the
     /// proposal fails after the [request timeout](crate::Options::request_timeout()).
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
-        self.request(|reply| Request::Propose(command, Proposer { reply, guard: None })).await?
+        self.request(|reply| Request::Propose(command, Proposer { reply, guard: None }, None))
+            .await?
     }
 
-    /// Like [`Self::propose`], with a guard for admission control. `guard`, such as a semaphore
+    /// Like [`Self::propose`], for a command that may have passed admission control. `admitted` is
+    /// then a guard and the time for which the command has waited. The guard, such as a semaphore
     /// permit, is dropped when the proposal completes, even if the future was dropped earlier.
     #[doc(hidden)]
     pub async fn propose_guarded(
         &self,
         command: M::Command,
-        guard: Option<Box<dyn Send>>,
+        admitted: Option<(Box<dyn Send>, Duration)>,
     ) -> Result<M::Output, Failure> {
-        let outcome =
-            self.request(|reply| Request::Propose(command, Proposer { reply, guard })).await?;
+        let (guard, waited) = admitted.unzip();
+        let waited_us = waited.map(|it| u32::try_from(it.as_micros()).unwrap_or(u32::MAX));
+        let outcome = self
+            .request(|reply| Request::Propose(command, Proposer { reply, guard }, waited_us))
+            .await?;
         outcome.map_err(|error| error.failure())
     }
 

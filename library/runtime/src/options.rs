@@ -70,6 +70,7 @@ impl Options {
             scrub_interval: Duration::from_hours(6),
             max_feature_level: u8::MAX,
             imitates_next_release: false,
+            steps_down_at_stall: true,
             max_queued_events: 4_096,
             max_unknown_peers: 32,
             max_handshakes: 64,
@@ -228,7 +229,8 @@ impl Options {
         options.raft.heartbeat_interval_us = self.heartbeat_interval.as_micros() as u64;
         options.raft.first_election_timeout_us =
             self.campaign_at_start.then_some(options.raft.heartbeat_interval_us);
-        options.raft.disk_stall_timeout_us = election_us * 2;
+        options.raft.disk_stall_timeout_us =
+            if self.steps_down_at_stall { election_us * 2 } else { u64::MAX };
         options.raft.max_command_bytes = self.max_command_bytes;
         options.suspect_silent_leader = self.suspect_silent_leader;
         options.bootstrap_timeout_us = 5_000_000;

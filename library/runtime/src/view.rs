@@ -1,5 +1,7 @@
 //! The leader and the members, as one member sees them.
 
+use std::time::Duration;
+
 use tenure_raft::{Configuration, NodeId, Term};
 use tenure_replica::MemberInfo;
 use tokio::sync::watch;
@@ -22,8 +24,12 @@ pub struct Leadership {
     pub is_read_replica: bool,
     /// Whether no leader is known only because a leadership transfer is in progress.
     pub awaits_successor: bool,
-    /// Whether this member is behind its leader, and either gets no further entries, or is behind
-    /// by more than the request timeout. It then completes no writes or linearizable reads in time.
+    /// The time for which this member has lacked an entry that another member has applied. Its
+    /// writes and linearizable reads take at least that long. The time is rounded down to half
+    /// seconds, and stops growing when the member [is lagging](Self::is_lagging).
+    pub lag: Duration,
+    /// Whether the [lag](Self::lag) has reached the request timeout, so that this member completes
+    /// no writes or linearizable reads in time.
     pub is_lagging: bool,
 }
 

@@ -1,6 +1,7 @@
 //! Adapts [`Service`] to gRPC: errors become statuses, and responses get etcd's header.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName};
 use futures_util::FutureExt;
@@ -45,9 +46,11 @@ impl Handle {
         Handle { service: self.service.with_caller(caller), metrics: self.metrics.clone() }
     }
 
-    /// Returns a handle whose requests are refused while the member drains.
-    pub(crate) fn steered(&self) -> Handle {
-        Handle { service: self.service.clone().steered(), metrics: self.metrics.clone() }
+    /// Returns a handle whose requests are refused if the member would not complete them within
+    /// `patience`, or within its request timeout.
+    pub(crate) fn steered(&self, patience: Option<Duration>) -> Handle {
+        let service = self.service.clone().steered(patience.unwrap_or(Duration::MAX));
+        Handle { service, metrics: self.metrics.clone() }
     }
 
     pub(crate) fn permit(&self, state: &Snapshot, access: Access<'_>) -> Result<(), Status> {

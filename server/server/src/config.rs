@@ -158,6 +158,9 @@ pub struct Config {
     /// Whether the member announces an artificial next peer protocol version and feature level, for
     /// tests of upgrades.
     pub imitates_next_release: bool,
+    /// Whether a leader steps down when its disk or its links stall. Only the control of a fault
+    /// map does not.
+    pub steps_down_at_stall: bool,
     /// The environment in which the member runs: the operating system, or a simulation.
     pub host: Host,
 }
@@ -549,6 +552,7 @@ impl Config {
         let default_urls = || (!self.is_initialized()).then(|| self.advertised_peer_urls());
         let mut defaults = Options::new(&self.name, &self.data_dir, "");
         defaults.imitates_next_release = self.imitates_next_release;
+        defaults.steps_down_at_stall = self.steps_down_at_stall;
         let scrub_interval = defaults.scrub_interval;
         defaults
             .max_unsaved_bytes(tenure_service::max_unsaved_bytes(self.memory_budget_bytes))

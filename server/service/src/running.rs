@@ -43,6 +43,8 @@ use crate::tasks::readiness::{self, OnPhase};
 use crate::tasks::{auth_ready, endings, lost_values, root_user, scrub, secret, space_warnings};
 use crate::watch::dispatcher::Dispatcher;
 
+/// The backoff before a member that has not caught up retries a failed read.
+const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
 /// Maximum lease renewals in flight, not counting the first renewal of each keep-alive stream.
 const MAX_PIPELINED_RENEWALS: usize = 16 << 10;
 
@@ -302,8 +304,14 @@ fn spawn_maintenance(
 }
 
 fn detect_unfitness(member: &Member<Kv>, options: &Options, tasks: &mut JoinSet<()>) -> Fitness {
+    let reader = member.clone();
+    let catch_up = async move {
+        while reader.read(|_| ()).await.is_err() {
+            tokio::time::sleep(CATCH_UP_RETRY).await;
+        }
+    };
     let (fitness, detection) =
-        Fitness::new(member.leadership(), options.election_timeout, options.draining);
+        Fitness::new(member.leadership(), catch_up, options.election_timeout, options.draining);
     tasks.spawn(detection);
     fitness
 }

@@ -43,8 +43,9 @@ pub struct Service {
     pub(crate) shared: Arc<Shared>,
     /// The caller on whose behalf requests are made; `None` if the client has not authenticated.
     caller: Option<Arc<Caller>>,
-    /// Whether requests are refused while the member drains. Otherwise they wait.
-    pub(crate) is_steered: bool,
+    /// The time for which the client waits, if its requests are refused while the member drains.
+    /// Otherwise they wait for their timeout.
+    pub(crate) patience: Option<Duration>,
 }
 
 /// The settings and components that all clones of a [`Service`] share.
@@ -133,7 +134,7 @@ pub struct Executed<T> {
 
 impl Service {
     pub(crate) fn new(shared: Shared) -> Service {
-        Service { shared: Arc::new(shared), caller: None, is_steered: false }
+        Service { shared: Arc::new(shared), caller: None, patience: None }
     }
 
     // ---- Callers --------------------------------------------------------------------------------
@@ -141,7 +142,7 @@ impl Service {
     /// Returns a handle to the same service that makes requests on behalf of `caller`.
     #[must_use]
     pub fn with_caller(&self, caller: Option<Arc<Caller>>) -> Service {
-        Service { shared: self.shared.clone(), caller, is_steered: self.is_steered }
+        Service { shared: self.shared.clone(), caller, patience: self.patience }
     }
 
     /// Returns a handle whose caller is the member itself, which has all permissions.

@@ -424,6 +424,7 @@ impl ServeArguments {
             advertise_zookeeper_url: self.zookeeper.advertise_zookeeper_url.clone(),
             zookeeper: self.zookeeper.options(),
             imitates_next_release: tenure_server::imitates_next_release(),
+            steps_down_at_stall: true,
             backup: self.backup.config().map_err(ConfigError::Backup)?,
         })
     }

@@ -17,8 +17,8 @@ use crate::server::{Server, TOKEN_TTL};
 
 /// The time in which a member must notice that it has no leader, and begin to drain.
 const DRAIN_TIME: Duration = Duration::from_secs(6);
-/// The same for a member that hears its leader, which notices its lag by two probes.
-const LAGGING_DRAIN_TIME: Duration = Duration::from_secs(7);
+/// The same for a member that hears its leader, whose lag must first reach the request timeout.
+const LAGGING_DRAIN_TIME: Duration = Duration::from_secs(10);
 
 /// Cuts all links between `victim` and its peers, and checks what its clients see.
 pub(super) async fn isolate(cluster: &Cluster, victim: &Server) {

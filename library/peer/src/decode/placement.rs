@@ -14,7 +14,7 @@ pub(crate) fn parse_latency_probe(probe: pb::LatencyProbe) -> Result<PeerMessage
         id: ProbeId { incarnation: probe.incarnation, sent_at: Time(probe.sent_at_us) },
         transfer: probe.transfer.map(parse_notice).transpose()?,
         longest_wait_us: probe.longest_wait_us,
-        commit_index: index(probe.commit_index)?,
+        applied_index: index(probe.applied_index)?,
     }))
 }
 
@@ -36,6 +36,7 @@ fn parse_notice(notice: pb::TransferNotice) -> Result<TransferNotice, DecodeErro
         target: node_id(notice.target)?,
         reason,
         attempts: notice.attempts,
+        queueing_us: notice.queueing_us,
     })
 }
 
@@ -57,6 +58,7 @@ pub(crate) fn parse_latency_reply(reply: pb::LatencyReply) -> Result<PeerMessage
             scheduling_us: reply.scheduling_us,
             can_lead: reply.can_lead,
             idle_us: reply.idle_us,
+            write_us: reply.write_us,
         },
     }))
 }

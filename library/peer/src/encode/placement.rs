@@ -7,13 +7,13 @@ use crate::pb::transfer_notice::Reason;
 
 pub(crate) fn placement(message: &PlacementMessage) -> pb::frame::Body {
     match message {
-        PlacementMessage::Probe { id, transfer, longest_wait_us, commit_index } => {
+        PlacementMessage::Probe { id, transfer, longest_wait_us, applied_index } => {
             pb::frame::Body::LatencyProbe(pb::LatencyProbe {
                 incarnation: id.incarnation,
                 sent_at_us: id.sent_at.0,
                 transfer: transfer.map(notice),
                 longest_wait_us: *longest_wait_us,
-                commit_index: commit_index.0,
+                applied_index: applied_index.0,
             })
         }
         PlacementMessage::Reply { id, report, oldest_forward } => {
@@ -26,6 +26,7 @@ pub(crate) fn placement(message: &PlacementMessage) -> pb::frame::Body {
                 scheduling_us: report.scheduling_us,
                 can_lead: report.can_lead,
                 idle_us: report.idle_us,
+                write_us: report.write_us,
                 oldest_forward: *oldest_forward,
             })
         }
@@ -49,5 +50,6 @@ fn notice(notice: TransferNotice) -> pb::TransferNotice {
         target: notice.target.as_u64(),
         reason: reason.into(),
         attempts: notice.attempts,
+        queueing_us: notice.queueing_us,
     }
 }

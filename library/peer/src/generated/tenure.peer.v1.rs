@@ -1023,8 +1023,9 @@ pub struct LatencyProbe {
     /// The longest recent wait of a command, which delays the sender's timers.
     #[prost(uint64, tag = "4")]
     pub longest_wait_us: u64,
+    /// The sender's applied index. Version 0.1.0 sends its commit index.
     #[prost(uint64, tag = "5")]
-    pub commit_index: u64,
+    pub applied_index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferNotice {
@@ -1034,9 +1035,12 @@ pub struct TransferNotice {
     pub target: u64,
     #[prost(enumeration = "transfer_notice::Reason", tag = "3")]
     pub reason: i32,
-    /// The number of recent automatic transfers to the target.
+    /// The strikes of the target, which determine for how long it gets no further transfer.
     #[prost(uint32, tag = "4")]
     pub attempts: u32,
+    /// The time by which writes took longer than the sender's measurements explain.
+    #[prost(uint32, tag = "5")]
+    pub queueing_us: u32,
 }
 /// Nested message and enum types in `TransferNotice`.
 pub mod transfer_notice {
@@ -1122,6 +1126,9 @@ pub struct LatencyReply {
     /// The attempt number of the oldest unfinished write that was forwarded to the prober.
     #[prost(uint64, optional, tag = "9")]
     pub oldest_forward: ::core::option::Option<u64>,
+    /// The time that the writes of the responder's clients now take, if there are any.
+    #[prost(uint32, optional, tag = "10")]
+    pub write_us: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

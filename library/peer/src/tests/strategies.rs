@@ -269,15 +269,21 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
         any::<[u64; 2]>().prop_map(|[incarnation, at]| ProbeId { incarnation, sent_at: Time(at) })
     };
     let reason = proptest::option::of(proptest::sample::select(&TransferReason::ALL[..]));
-    let notice = (any_term(), any_node(), reason, any::<u32>()).prop_map(
-        |(term, target, reason, attempts)| TransferNotice { term, target, reason, attempts },
+    let notice = (any_term(), any_node(), reason, any::<[u32; 2]>()).prop_map(
+        |(term, target, reason, [attempts, queueing_us])| TransferNotice {
+            term,
+            target,
+            reason,
+            attempts,
+            queueing_us,
+        },
     );
     let probe = (id(), proptest::option::of(notice), any::<u64>(), any_index()).prop_map(
-        |(id, transfer, longest_wait_us, commit_index)| PlacementMessage::Probe {
+        |(id, transfer, longest_wait_us, applied_index)| PlacementMessage::Probe {
             id,
             transfer,
             longest_wait_us,
-            commit_index,
+            applied_index,
         },
     );
     let reply =
@@ -288,8 +294,15 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
                     round_trips_us,
                     (disk_us, scheduling_us, can_lead, [idle_us, oldest_forward]),
                 )| {
-                    let report =
-                        LatencyReport { round_trips_us, disk_us, scheduling_us, can_lead, idle_us };
+                    let write_us = oldest_forward.map(|it| it as u32);
+                    let report = LatencyReport {
+                        round_trips_us,
+                        disk_us,
+                        scheduling_us,
+                        can_lead,
+                        idle_us,
+                        write_us,
+                    };
                     PlacementMessage::Reply { id, report, oldest_forward }
                 },
             );

@@ -1,15 +1,11 @@
-//! Leader placement: moves leadership away from a slow member, and to a member with a higher
-//! election priority.
+//! Leader placement: decides from the [health](crate::health) of the members which of them leads.
 //!
-//! - [`monitor`] measures round trips, the disk and the scheduling delay, on every member.
-//! - [`latency`] estimates from the measurements how long a write would take with each leader.
-//! - [`policy`] decides from the estimates when the leader transfers its leadership.
+//! - [`standings`] reduces the leader's view to one line for each member that could take over.
+//! - [`policy`] decides from the standings whether the leader gives way, and to whom.
 //!
 //! Placement starts ordinary leadership transfers, and lets a leader that cannot replicate step
 //! down. It has no part in votes, so a wrong measurement cannot violate safety.
 
-pub(crate) mod latency;
-pub(crate) mod monitor;
 pub(crate) mod policy;
+pub(crate) mod standings;
 pub(crate) mod types;
-pub(crate) mod window;

@@ -1,6 +1,8 @@
 //! The setting, messages and decisions of leader placement.
 
-use tenure_raft::{Index, NodeId, Term, Time};
+use tenure_raft::{Index, NodeId, Term};
+
+use crate::health::report::{LatencyReport, ProbeId};
 
 /// The part that a member takes in leader placement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,7 +35,7 @@ pub enum TransferReason {
     Impeded,
     /// The leader's links with a quorum carry no entries, or no forwarded writes.
     Stalled,
-    /// The leader's links do not carry the load, so an automatic transfer to it is undone.
+    /// Clients wait clearly longer than before an automatic transfer, so it is undone.
     Congested,
 }
 
@@ -114,8 +116,8 @@ pub enum PlacementMessage {
         /// The longest recent wait of a command, in microseconds, which delays the sender's timers.
         /// Followers remember their leader's, in case they succeed it.
         longest_wait_us: u64,
-        /// The sender's commit index, by which its followers measure their lag.
-        commit_index: Index,
+        /// The sender's applied index, by which the other members measure their lag.
+        applied_index: Index,
     },
     /// The response to a probe.
     Reply {
@@ -129,15 +131,6 @@ pub enum PlacementMessage {
     },
 }
 
-/// The id of a probe. The ids of one member's probes never decrease.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct ProbeId {
-    /// The sender's incarnation number, which counts its starts.
-    pub incarnation: u64,
-    /// The time on the sender's clock, which is never compared with another clock.
-    pub sent_at: Time,
-}
-
 /// A leader's announcement of a transfer, from which later leaders learn how leadership has moved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransferNotice {
@@ -147,29 +140,10 @@ pub struct TransferNotice {
     pub target: NodeId,
     /// The reason for an automatic transfer; `None` if an operator chose the target.
     pub reason: Option<TransferReason>,
-    /// The number of recent automatic transfers that extend the target's hold time; 0 if an
-    /// operator chose the target.
+    /// The number of strikes with which the target is now barred from further automatic transfers;
+    /// 0 if this transfer adds none.
     pub attempts: u32,
-}
-
-/// A member's recent measurements, in microseconds.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct LatencyReport {
-    /// The round-trip time to each peer that responds.
-    pub round_trips_us: Vec<(NodeId, u32)>,
-    /// The duration of a log write, including its sync.
-    pub disk_us: u32,
-    /// The time for which a runnable thread waits for a CPU.
-    pub scheduling_us: u32,
-    /// Whether the member accepts automatic transfers, keeps up with applying, and has disk space.
-    pub can_lead: bool,
-    /// The time since the member last received any bytes of an entry or a snapshot; `None` while
-    /// it is busy with those that it has, and in a member's own status.
-    pub idle_us: Option<u64>,
-}
-
-impl LatencyReport {
-    pub(crate) fn round_trip_us(&self, peer: NodeId) -> Option<u32> {
-        self.round_trips_us.iter().find(|(id, _)| *id == peer).map(|&(_, us)| us)
-    }
+    /// The time by which clients' writes took longer than the leader's round trips and disks
+    /// explain, in microseconds. The successor is compared with that.
+    pub queueing_us: u32,
 }

@@ -57,6 +57,16 @@ pub(crate) struct Attempt {
     pub(crate) is_urgent: bool,
 }
 
+/// The times from which the latency of this member's writes follows. Urgent writes do not count,
+/// because they overtake the others.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct WriteTimes {
+    /// The deadline of the oldest pending write.
+    pub(crate) oldest_deadline: Option<Time>,
+    /// The deadline of the write that was applied last, and the time of that.
+    pub(crate) finished: Option<(Time, Time)>,
+}
+
 /// The writes that this member's clients wait for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct PendingProposals {
@@ -88,6 +98,8 @@ pub(crate) struct PendingProposals {
     resent: BTreeSet<u64>,
     /// The highest term of any applied entry.
     applied_term: Term,
+    /// See [`WriteTimes::finished`].
+    finished: Option<(Time, Time)>,
 }
 
 impl PendingProposals {
@@ -139,6 +151,7 @@ impl PendingProposals {
             retries: 0,
             resent: BTreeSet::new(),
             applied_term: Term(0),
+            finished: None,
         }
     }
 
@@ -194,6 +207,11 @@ impl PendingProposals {
             return None;
         };
         (proposed == term).then_some(attempt)
+    }
+
+    pub(crate) fn times(&self) -> WriteTimes {
+        let oldest = self.writes.values().find(|write| !write.is_urgent);
+        WriteTimes { oldest_deadline: oldest.map(|write| write.deadline), finished: self.finished }
     }
 
     /// The deadline of the oldest pending write.
@@ -409,6 +427,9 @@ impl PendingProposals {
         // A steady flow of later writes must not postpone the probe for a lost one.
         if proposal.attempt == self.oldest_attempt() {
             (self.silent_since, self.retries) = (now, 0);
+        }
+        if let Some(write) = self.writes.get(&request).filter(|write| !write.is_urgent) {
+            self.finished = Some((write.deadline, now));
         }
         self.remove(request);
         Some(request)

@@ -12,7 +12,6 @@ use crate::job::Job;
 use crate::log::job::LogDone;
 use crate::machine::{Garbage, StateMachine};
 use crate::message::{Acknowledged, PeerMessage, TakeoverMessage};
-use crate::placement::types::PlacementMessage;
 
 impl<M: StateMachine> Replica<M> {
     // ---- Time -----------------------------------------------------------------------------------
@@ -34,16 +33,8 @@ impl<M: StateMachine> Replica<M> {
         self.membership.expire(&mut self.shared);
         self.requests.expire_extension(&mut self.shared);
         self.storage.expire_space_reports(self.shared.now);
-        if self.placement.next_round(&self.shared) <= self.shared.now {
-            let node = &self.shared.node;
-            let is_active = self.halt.is_none()
-                && node.configuration().is_member(node.id())
-                && !self.peers.is_bootstrapping()
-                && !self.takeover.is_inheriting(node);
-            let is_healthy =
-                self.has_caught_up() && !node.is_apply_paused() && !self.is_low_on_space();
-            let wait_us = self.requests.longest_wait_us();
-            self.placement.run_round(&mut self.shared, is_active, is_healthy, wait_us);
+        if self.health.next_round(&self.shared) <= self.shared.now {
+            self.run_round();
         }
     }
 
@@ -59,6 +50,7 @@ impl<M: StateMachine> Replica<M> {
             self.integrity.next_deadline(node),
             self.membership.next_deadline(node, options),
             self.peers.next_deadline(&self.shared),
+            self.health.next_round(&self.shared),
             self.placement.next_deadline(&self.shared),
             self.takeover.next_deadline(),
         ];
@@ -128,7 +120,7 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::Raft(envelope) => self.step_raft(from, envelope),
             PeerMessage::Forward(forward) => {
                 if !forward.is_urgent {
-                    self.placement.on_forward_bytes(self.shared.now, from);
+                    self.health.on_forward_bytes(self.shared.now, from);
                 }
                 let level = self.levels.allowed_level(self.slot.cluster());
                 self.requests.on_forward(
@@ -195,35 +187,12 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Handles a probe or its reply, which also show for how long the peer's commands have waited.
-    fn on_placement_message(&mut self, from: NodeId, message: PlacementMessage) {
-        let term = self.shared.node.current_term();
-        let is_from_leader = self.shared.is_leader(from, term);
-        let leads = self.shared.is_leader(self.shared.node.id(), term);
-        let wait_us = match message {
-            PlacementMessage::Probe { longest_wait_us, commit_index, .. } if is_from_leader => {
-                let Shared { now, options, node, .. } = &self.shared;
-                self.lag.on_leader_commit(*now, options, commit_index, node.log().commit_index());
-                longest_wait_us
-            }
-            PlacementMessage::Reply { oldest_forward, .. } if leads => {
-                let is_missing =
-                    oldest_forward.is_some_and(|it| self.requests.lacks_forward(term, from, it));
-                self.placement.on_forward_report(self.shared.now, from, is_missing)
-            }
-            PlacementMessage::Probe { .. } | PlacementMessage::Reply { .. } => 0,
-        };
-        self.requests.on_remote_wait(&self.shared, wait_us);
-        let oldest_forward =
-            if is_from_leader { self.requests.oldest_attempt_in(term) } else { None };
-        self.placement.on_message(&mut self.shared, from, message, oldest_forward);
-    }
-
     fn step_raft(&mut self, from: NodeId, envelope: Envelope) {
         if envelope.from != from {
             return;
         }
         self.takeover.on_raft_message(&envelope.message);
+        self.health.on_raft_message(&self.shared);
         self.placement.on_raft_message(&self.shared, &envelope);
         let changes_log = matches!(
             envelope.message,
@@ -273,9 +242,9 @@ impl<M: StateMachine> Replica<M> {
         self.shared.observe(now);
         // Heartbeats may be waiting behind these bytes, in a router's queue.
         self.peers.on_message(self.shared.now, peer);
-        self.placement.on_forward_bytes(self.shared.now, peer);
+        self.health.on_forward_bytes(self.shared.now, peer);
         if self.shared.node.leader_id() == Some(peer) {
-            self.placement.on_received(self.shared.now);
+            self.health.on_received(self.shared.now);
         }
     }
 
@@ -337,7 +306,7 @@ impl<M: StateMachine> Replica<M> {
         self.shared.observe(now);
         match done {
             LogDone::Written(token) => {
-                self.placement.on_written(self.shared.now);
+                self.health.on_written(self.shared.now);
                 for envelope in self.storage.on_written(token) {
                     self.send_raft(envelope);
                 }
@@ -391,7 +360,7 @@ impl<M: StateMachine> Replica<M> {
                 self.shared.node.on_snapshot_unavailable(self.shared.now, to, last_included);
             }
             CheckpointDone::Stored { last_included } => {
-                self.placement.on_received(self.shared.now);
+                self.health.on_received(self.shared.now);
                 self.applier.prolong_pause(self.shared.now, &self.shared.options);
                 self.shared.node.on_snapshot_chunk_stored(self.shared.now, last_included);
             }
@@ -452,7 +421,7 @@ impl<M: StateMachine> Replica<M> {
     /// Handles the result of a [`Job::MeasureSchedulingDelay`],
     /// in microseconds.
     pub fn on_scheduling_delay(&mut self, delay_us: u64) {
-        self.placement.on_scheduling_delay(delay_us);
+        self.health.on_scheduling_delay(delay_us);
     }
 
     /// Reports that a [`Job::SaveRecord`] has finished.

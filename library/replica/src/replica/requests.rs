@@ -31,6 +31,7 @@ use crate::message::{
 };
 use crate::pending_reads::PendingReads;
 use crate::proposal::command::{Conditions, ProposalId};
+use crate::proposal::pending::WriteTimes;
 use crate::request::{Failure, Reply, RequestId};
 use crate::state::Slot;
 use crate::{FeatureLevel, Identity, Options};
@@ -69,6 +70,10 @@ impl Requests {
     /// The numbers of pending writes and of pending reads, in that order.
     pub(super) fn pending(&self) -> (usize, usize) {
         (self.writes.len(), self.reads.len())
+    }
+
+    pub(super) fn write_times(&self) -> WriteTimes {
+        self.writes.times()
     }
 
     pub(super) fn check_invariants(&self) {

@@ -3,10 +3,10 @@
 use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Status, Time};
 
 use super::Replica;
+use crate::health::report::LatencyReport;
 use crate::identity::{Hello, HistoryId, Incarnation, LogDigest};
 use crate::machine::StateMachine;
 use crate::message::{BackupProgress, PeerMessage};
-use crate::placement::types::LatencyReport;
 use crate::state::Position;
 use crate::{Identity, MemberInfo, MemberRecord};
 
@@ -81,7 +81,7 @@ impl<M: StateMachine> Replica<M> {
             lags: self.shared.node.match_indexes().map(lag).collect(),
             has_early_commit: self.node().role() == tenure_raft::RoleKind::Leader
                 && self.node().has_early_commit(),
-            latencies: self.placement.report(),
+            latencies: self.health.parts(),
             state_bytes: self.slot.size_bytes(),
             quota_bytes: self.shared.options.quota_bytes,
             recent_log_bytes: log.recent_bytes(),
@@ -120,11 +120,16 @@ impl<M: StateMachine> Replica<M> {
         self.peers.suspicions()
     }
 
-    /// Whether this member is behind its leader, and either gets no further entries, or is behind
-    /// by more than the request timeout. It then completes no writes or linearizable reads in time.
+    /// The time for which this member has lacked an entry that another member has applied, in
+    /// microseconds. Its writes and linearizable reads take at least that long.
+    pub fn lag_us(&self) -> u64 {
+        self.health.lag_us(&self.shared)
+    }
+
+    /// Whether the [lag](Self::lag_us) has reached the request timeout, so that this member
+    /// completes no writes or linearizable reads in time.
     pub fn is_lagging(&self) -> bool {
-        let node = &self.shared.node;
-        node.leader_id() != Some(node.id()) && self.lag.is_lagging(node.log().commit_index())
+        self.lag_us() >= self.shared.options.request_timeout_us
     }
 
     /// Whether no leader is known only because a leadership transfer is in progress. That lasts for
@@ -136,7 +141,7 @@ impl<M: StateMachine> Replica<M> {
     /// An upper estimate of the time in which a write at this member is committed if it waits in no
     /// queue of the network, in microseconds. It is 0 if the member measures no latencies.
     pub fn unqueued_latency_us(&self) -> u64 {
-        self.placement.unqueued_latency_us()
+        self.health.unqueued_latency_us()
     }
 
     // ---- State ----------------------------------------------------------------------------------

@@ -44,7 +44,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let job = self.shared.pop_job();
         if let Some(Job::Log(job)) = &job {
-            self.placement.on_log_job(self.shared.now, job);
+            self.health.on_log_job(self.shared.now, job);
         }
         job
     }
@@ -133,6 +133,7 @@ impl<M: StateMachine> Replica<M> {
                 if let Event::BecameLeader { term, .. } = event {
                     self.requests.on_elected(term);
                 }
+                self.health.on_event(self.shared.now, &event);
                 self.placement.on_event(&self.shared, &event);
                 self.shared.push(Job::Event(event));
             }
@@ -258,7 +259,7 @@ impl<M: StateMachine> Replica<M> {
         match self.applier.pause(&mut self.shared) {
             Some(Remedy::Snapshot(index)) => self.ask_leader(Repair::NeedsSnapshot(index)),
             Some(Remedy::OtherLeader(index)) => {
-                self.placement.on_impediment(&mut self.shared, Impediment::CannotApply(index));
+                self.give_way_for(Impediment::CannotApply(index));
             }
             None => {}
         }
@@ -310,7 +311,7 @@ impl<M: StateMachine> Replica<M> {
     fn decide_early_commit(&mut self) {
         let is_wanted = match self.shared.options.early_commit {
             EarlyCommit::Off => false,
-            EarlyCommit::Auto => self.placement.favors_early_commit(),
+            EarlyCommit::Auto => self.health.favors_early_commit(),
             EarlyCommit::Always => true,
         };
         // Reads wait for the announced entries, which a full disk might never store.
@@ -320,7 +321,7 @@ impl<M: StateMachine> Replica<M> {
 
     fn settle(&mut self) -> bool {
         let settled = self.takeover.settle(&mut self.shared, &self.slot);
-        settled.unwrap_or_else(|why| self.placement.on_impediment(&mut self.shared, why))
+        settled.unwrap_or_else(|why| self.give_way_for(why))
     }
 
     fn is_settling(&self) -> bool {

@@ -50,6 +50,8 @@ use crate::transport::member_list::{MemberList, REMOVAL_GRACE_PERIOD};
 use crate::transport::peers::Peers;
 use crate::view::{ClusterMember, Leadership};
 
+/// The resolution of the published lag, in microseconds.
+const LAG_STEP_US: u64 = 500_000;
 /// The delay, in microseconds, after which an overdue timer of the state machine is logged.
 const LATE_TIMER_US: u64 = 5_000_000;
 /// The maximum number of inputs from peers and worker threads that the event loop handles in one
@@ -206,7 +208,10 @@ impl<M: StateMachine> EventLoop<M> {
 
     fn on_request(&mut self, now: Time, request: Request<M>) {
         match request {
-            Request::Propose(command, proposer) => {
+            Request::Propose(command, proposer, waited) => {
+                if let Some(waited_us) = waited {
+                    self.replica.on_admitted(waited_us.into());
+                }
                 self.proposals.insert(self.replica.propose(now, &command), proposer);
             }
             Request::ProposeIf(command, conditions, reply) => {
@@ -412,6 +417,14 @@ impl<M: StateMachine> EventLoop<M> {
             "the published term never decreases"
         );
         let is_learner = !node.configuration().is_voter(node.id());
+        // Each change wakes the subscribers, so the lag changes in steps, and not without end.
+        let is_lagging = self.replica.is_lagging();
+        let previous = *self.context.leadership.borrow();
+        let lag = if is_lagging && previous.is_lagging {
+            previous.lag
+        } else {
+            Duration::from_micros(self.replica.lag_us() / LAG_STEP_US * LAG_STEP_US)
+        };
         publish(
             &self.context.leadership,
             Leadership {
@@ -420,7 +433,8 @@ impl<M: StateMachine> EventLoop<M> {
                 is_leader,
                 is_learner,
                 awaits_successor: self.replica.awaits_successor(),
-                is_lagging: self.replica.is_lagging(),
+                lag,
+                is_lagging,
                 is_read_replica: node.configuration().is_read_replica(node.id()),
             },
         );

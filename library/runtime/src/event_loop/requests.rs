@@ -26,7 +26,8 @@ const MAX_BATCHES: usize = 8;
 /// A request from a `Member` handle to the event loop. Requests have a lower priority than inputs
 /// from peers and disks.
 pub(crate) enum Request<M: StateMachine> {
-    Propose(M::Command, Proposer<M::Output>),
+    /// A proposal, and the microseconds for which it has waited if it has passed admission control.
+    Propose(M::Command, Proposer<M::Output>, Option<u32>),
     ProposeIf(M::Command, Box<Conditions>, oneshot::Sender<Result<M::Output, ProposeError>>),
     /// A linearizable read. The query runs after a ReadIndex round.
     Read(Box<dyn Query<M>>),

@@ -153,6 +153,10 @@ settings! {
     /// so that tests can upgrade to a release that does not exist yet.
     #[doc(hidden)]
     imitates_next_release: bool,
+    /// Whether a leader steps down when its disk or its links stall. Only the control of a fault
+    /// map does not.
+    #[doc(hidden)]
+    steps_down_at_stall: bool,
     /// The maximum number of events, of all types, by which a
     /// [subscriber](crate::Member::subscribe) may fall behind; 4,096 by default. The value is
     /// rounded up to a power of two.

@@ -103,8 +103,7 @@ impl Cancellation {
             requires_leader,
             ends_by_draining,
         });
-        if let Some(end) = stream_end.as_ref().filter(|_| ends_by_draining && fitness.is_draining())
-        {
+        if let Some(end) = stream_end.as_ref().filter(|_| ends_by_draining && fitness.is_unfit()) {
             return Err(end.error().into());
         }
         // A watch stream ends itself, after it has reported the progress of its watches.
@@ -294,7 +293,7 @@ mod tests {
     ) -> (watch::Sender<Leadership>, Sender<Result<Bytes, Status>>, Body) {
         let (leader, leadership) = watch::channel(leadership(1));
         let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
-        let (fitness, detection) = Fitness::new(leadership, GRACE_PERIOD / 3, draining);
+        let (fitness, detection) = Fitness::new(leadership, async {}, GRACE_PERIOD / 3, draining);
         tokio::spawn(detection);
         let cancellation = Cancellation::new(&headers, crate::methods::KEEP_ALIVE, &fitness);
         let (sender, data) = channel(4);

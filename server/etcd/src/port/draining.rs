@@ -34,7 +34,7 @@ const MAX_REFUSAL_DELAY: Duration = Duration::from_secs(7);
 /// Whether the member now closes and delays connections. A read replica never does, because that
 /// would slow down the serializable reads for which it exists.
 pub(super) fn drains_connections(service: &Service) -> bool {
-    service.fitness().is_draining() && !service.leadership().borrow().is_read_replica
+    service.fitness().drain_duration().is_some() && !service.leadership().borrow().is_read_replica
 }
 
 /// The way in which one call is refused if the member drains.
@@ -71,6 +71,11 @@ impl Refusal {
         (is_harmless || fitness.draining() == Draining::All).then_some(Refusal { form, deadline })
     }
 
+    /// The time that is left until the call's deadline.
+    pub(super) fn patience(&self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline - Instant::now())
+    }
+
     /// Wraps a call. If the call is refused because the member drains, asks for a GOAWAY on its
     /// connection, and converts the response.
     pub(super) fn wrap(self, call: Call, service: Service, go_away: watch::Sender<()>) -> Call {
@@ -90,7 +95,7 @@ impl Refusal {
                 go_away.closed().await;
             }
             if form == Form::RetriedByGo {
-                let remaining = self.deadline.map(|deadline| deadline - Instant::now());
+                let remaining = self.patience();
                 let _ = timeout(delay(outage, remaining), service.fitness().drain_ends()).await;
             }
             Ok(form.convert(response))
@@ -147,9 +152,9 @@ pub(super) async fn report_health(
 ) {
     let report = async {
         loop {
-            fitness.drain_begins().await;
+            fitness.becomes_unfit().await;
             reporter.set_service_status("", ServingStatus::NotServing).await;
-            fitness.drain_ends().await;
+            fitness.recovers().await;
             reporter.set_service_status("", ServingStatus::Serving).await;
         }
     };

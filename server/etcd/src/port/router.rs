@@ -89,7 +89,7 @@ impl Services {
         let encoding = compat::ENCODING;
         // A probe wants to hear of a draining member at once.
         let endpoints = endpoints::router(handle.clone())
-            .merge(health::router(handle.steered()))
+            .merge(health::router(handle.steered(None)))
             .merge(debugging::router(handle.clone(), options.on_log_level.clone()));
         Services {
             handle: handle.clone(),
@@ -105,8 +105,8 @@ impl Services {
     }
 
     /// Returns services for one call, whose requests are refused if the member drains.
-    fn steered(&self) -> Arc<Services> {
-        let handle = self.handle.steered();
+    fn steered(&self, patience: Option<Duration>) -> Arc<Services> {
+        let handle = self.handle.steered(patience);
         let maintenance =
             MaintenanceService { handle: handle.clone(), ..self.handlers.maintenance.clone() };
         let handlers = Arc::new(handlers(&handle, maintenance, self.max_message_bytes));
@@ -426,7 +426,7 @@ impl ConnectionServices {
     fn serve_http(&self, reserved: Arc<Reservation>, mut request: Request<Incoming>) -> Call {
         let fitness = self.services.handle.service.fitness();
         let is_steered = fitness.draining() == Draining::All && fitness.may_drain_soon();
-        let services = if is_steered { self.services.steered() } else { self.services.clone() };
+        let services = if is_steered { self.services.steered(None) } else { self.services.clone() };
         if services.enable_grpc_gateway && gateway::is_for(request.uri().path()) {
             if websocket::is_requested(&request) {
                 let response = self.open_websocket(reserved, request);
@@ -462,7 +462,12 @@ impl ConnectionServices {
             let Some(refusal) = refusal else {
                 return self.services.respond(service, reserved, common_name, request);
             };
-            let call = self.services.steered().respond(service, reserved, common_name, request);
+            let call = self.services.steered(refusal.patience()).respond(
+                service,
+                reserved,
+                common_name,
+                request,
+            );
             return refusal.wrap(call, member.clone(), self.go_away.clone());
         }
         if self.scope == Scope::Probes {

@@ -17,8 +17,8 @@ use super::fair_queue::{FairQueue, Permit};
 
 /// The window of a member that has just started: half a second at 1 Mbit/s.
 const INITIAL_BYTES: usize = 64 << 10;
-/// The smallest window. Those of five members together take a second at 1 Mbit/s.
-const MIN_BYTES: usize = 24 << 10;
+/// The smallest window. Those of five members together take under two seconds at 100 kbit/s.
+const MIN_BYTES: usize = 4 << 10;
 
 /// The controller of the window of one queue of writes.
 pub(crate) struct WriteWindow {

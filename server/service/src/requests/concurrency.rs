@@ -87,7 +87,7 @@ impl Service {
         }
         // A call that failed once its key is written would leave that key in the lock's queue.
         let mut service = self.clone();
-        service.is_steered = false;
+        service.patience = None;
         let mut waiter = LockWaiter { service, name, lease, has_own_lease, value };
         // Use a separate task, so that the claim is removed even if the caller cancels while the
         // claim is being written.

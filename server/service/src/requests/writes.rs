@@ -117,6 +117,7 @@ impl Service {
             if throttle.is_refused {
                 return Err(Error::Overloaded(Limit::WriteRate));
             }
+            let arrived = Instant::now();
             let admission = async {
                 self.shared.writes.admit(cost).await.map_err(|error| self.not_admitted(error))
             };
@@ -126,11 +127,15 @@ impl Service {
                 // Boxed, to keep the future of every other write small.
                 proposal = Box::pin(self.check_values(proposal)).await?;
             }
-            note(|record| record.admitted = Some(Instant::now()));
+            let admitted = Instant::now();
+            note(|record| record.admitted = Some(admitted));
             let session = renewed_session(&proposal.0);
             let permit = self.shared.write_window.time(permit);
-            let written =
-                self.shared.member.propose_guarded(proposal, Some(Box::new(permit))).await;
+            let written = self
+                .shared
+                .member
+                .propose_guarded(proposal, Some((Box::new(permit), admitted - arrived)))
+                .await;
             if matches!(
                 written,
                 Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. })

@@ -56,6 +56,8 @@ const RETRY: Duration = Duration::from_millis(50);
 /// is better than rejecting, because a client that every member has rejected backs off for a
 /// second.
 const ELECTION_WAIT: Duration = Duration::from_millis(200);
+/// The lag from which a member takes no new connections. It is half of the shortest usual session.
+const MAX_LAG: Duration = Duration::from_secs(2);
 /// Minimum timeout of a handshake. The timeout is otherwise a third of the session timeout, which
 /// leaves the client time to try another member.
 const MIN_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -252,7 +254,7 @@ impl Connection {
         // Without a leader the connection is closed, and the client tries the next server. A
         // proposal would wait, and might later take the session back from that server.
         let mut leadership = self.server.service.leadership().clone();
-        let has_leader = leadership.wait_for(|now| now.leader_id.is_some() && !now.is_lagging);
+        let has_leader = leadership.wait_for(|now| now.leader_id.is_some() && now.lag < MAX_LAG);
         if timeout(ELECTION_WAIT, has_leader).await.is_err() {
             return Err(io::Error::other("there is no leader"));
         }

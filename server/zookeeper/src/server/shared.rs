@@ -331,7 +331,7 @@ impl Server {
     /// They stay open if a quorum responds but commits nothing, as when the disks stall (ADR 44).
     pub(super) async fn drain(self: Arc<Self>) {
         loop {
-            self.service.fitness().drain_begins().await;
+            self.service.fitness().becomes_unfit().await;
             let is_lagging = self.service.leadership().borrow().is_lagging;
             if is_lagging || self.service.reaches_quorum().await == Ok(false) {
                 self.close_all();

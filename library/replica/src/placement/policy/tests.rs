@@ -1,47 +1,61 @@
-//! Tests of the hysteresis, over longer times than a simulated run lasts.
+//! Tests of the policy as a pure function, over longer times than a simulated run lasts.
 
 use super::*;
 
 const SLOW: TransferReason = TransferReason::SchedulingDelay;
 const ROUND_US: u64 = 250_000;
+const OWN: NodeId = NodeId(std::num::NonZeroU64::MIN);
+const OTHER: NodeId = NodeId(std::num::NonZeroU64::MAX);
 
 /// A leader with priority 0, one candidate, and an election timeout of a second.
 struct Leader {
     policy: Policy,
     now: Time,
-    candidate_priority: u32,
-    additional_voters: usize,
+    candidate: Candidate,
+    measured_ms: Option<u64>,
 }
 
 impl Leader {
     fn new(candidate_priority: u32) -> Leader {
-        Leader {
-            policy: Policy::new(1_000_000),
-            now: Time(0),
-            candidate_priority,
+        let candidate = Candidate {
+            id: OTHER,
+            priority: candidate_priority,
+            latency_us: 0,
             additional_voters: 0,
-        }
+            is_caught_up: true,
+            waits_for_leader: true,
+        };
+        Leader { policy: Policy::new(1_000_000), now: Time(0), candidate, measured_ms: None }
     }
 
-    /// Plays rounds with the given latencies, and returns the whole seconds until the first
-    /// transfer.
+    /// Returns a leader to which the candidate gave way a minute ago, with `queueing_ms` at the time.
+    fn on_trial(queueing_ms: u64) -> Leader {
+        let mut leader = Leader::new(0);
+        let notice = leader.policy.notice(Term(1), OWN, Some(SLOW), queueing_ms * 1_000);
+        leader.policy.on_transfer(leader.now, OTHER, notice, true);
+        leader.policy.on_leader(OWN, Term(2));
+        leader.now = Time(60_000_000);
+        leader
+    }
+
+    /// Plays rounds with the given predictions, and returns the whole seconds until the first
+    /// transfer. The transfer is recorded, but does not succeed.
     fn run(&mut self, seconds: u64, own_ms: u64, candidate_ms: u64) -> Option<u64> {
-        let estimates = Estimates {
+        let standings = Standings {
             priority: 0,
             optimistic_us: own_ms * 1_000,
             typical_us: own_ms * 1_000,
             pessimistic_us: own_ms * 1_000,
             cause: SLOW,
-            candidates: vec![Candidate {
-                id: NodeId::new(2).unwrap(),
-                priority: self.candidate_priority,
-                latency_us: candidate_ms * 1_000,
-                additional_voters: self.additional_voters,
-            }],
+            measured_us: self.measured_ms.map(|ms| ms * 1_000),
+            candidates: vec![Candidate { latency_us: candidate_ms * 1_000, ..self.candidate }],
         };
         (0..4 * seconds).find_map(|round| {
             self.now = self.now.after(ROUND_US);
-            self.policy.decide(self.now, &estimates).map(|_| round / 4)
+            let transfer = self.policy.decide(self.now, &standings)?;
+            let notice = self.policy.notice(Term(2), transfer.target, Some(transfer.reason), 0);
+            self.policy.on_transfer(self.now, OWN, notice, true);
+            Some(round / 4)
         })
     }
 }
@@ -49,114 +63,93 @@ impl Leader {
 #[test]
 fn only_a_clear_and_lasting_difference_moves_leadership() {
     let mut leader = Leader::new(0);
-    for (seconds, own_ms, candidate_ms) in [(60, 15, 1), (2, 99, 1), (60, 400, 200), (2, 99, 1)] {
-        assert_eq!(leader.run(seconds, own_ms, candidate_ms), None);
+    assert_eq!(leader.run(100, 35, 10), None);
+    for _ in 0..20 {
+        assert_eq!(leader.run(2, 100, 10), None);
+        assert_eq!(leader.run(2, 10, 10), None);
     }
-    assert_eq!(leader.run(1, 99, 1), Some(0));
+    assert_eq!(leader.run(100, 36, 10), Some(2));
 }
 
 #[test]
-fn a_priority_counts_only_for_a_fast_member() {
+fn a_priority_attracts_leadership_only_to_a_member_that_is_about_as_fast() {
+    assert_eq!(Leader::new(1).run(100, 10, 23), None);
+    assert_eq!(Leader::new(1).run(100, 10, 22), Some(2));
+}
+
+#[test]
+fn a_member_that_has_not_caught_up_is_no_target() {
     let mut leader = Leader::new(1);
-    assert_eq!(leader.run(60, 2, 15), None);
-    assert_eq!(leader.run(60, 2, 10), Some(2));
+    leader.candidate.is_caught_up = false;
+    assert_eq!(leader.run(100, 100, 1), None);
 }
 
 #[test]
-fn repeated_transfers_back_off_until_they_are_forgotten() {
-    let mut leader = Leader::new(0);
-    for seconds in [2, 10, 40, 160, 640, 640] {
-        assert_eq!(leader.run(999, 99, 1), Some(seconds));
-    }
-    assert_eq!(leader.run(801, 1, 1), None);
-    assert_eq!(leader.run(999, 99, 1), Some(2));
-}
-
-#[test]
-fn a_flapping_member_stops_getting_leadership() {
+fn each_transfer_bars_its_target_for_longer_until_that_is_forgotten() {
     let mut leader = Leader::new(1);
-    let transfers = (0..200).filter_map(|_| {
-        assert_eq!(leader.run(5, 1, 99), None);
-        leader.run(30, 1, 1)
-    });
-    assert_eq!(transfers.count(), 2);
+    let waits: Vec<_> = (0..8).map(|_| leader.run(20_000, 1, 1).unwrap()).collect();
+    assert_eq!(waits, [2, 12, 42, 162, 642, 2_562, 10_242, 10_242]);
+    assert_eq!(leader.run(10_240 + 800, 1, 100), None);
+    assert_eq!([(); 2].map(|()| leader.run(100, 1, 1)), [Some(2), Some(12)]);
 }
 
 #[test]
-fn slowness_that_moves_with_leadership_is_accepted() {
+fn a_change_of_the_priorities_lifts_all_bars() {
     let mut leader = Leader::new(1);
-    leader.policy.on_transferred_here(leader.now, Some(SLOW));
-    assert_eq!(leader.run(4_000, 99, 1), None);
-    assert!(leader.run(1_000, 99, 1).is_some());
-
-    let mut leader = Leader::new(0);
-    leader.policy.on_transferred_here(leader.now, Some(SLOW));
-    assert_eq!(leader.run(6, 1, 1), None);
-    assert_eq!(leader.run(60, 99, 1), Some(2), "a later fault is the machine's");
-}
-
-#[test]
-fn an_operators_choice_holds_until_the_leader_gets_worse_or_a_priority_changes() {
-    let chosen = |own_ms| {
-        let mut leader = Leader::new(1);
-        leader.policy.on_transferred_here(leader.now, None);
-        assert_eq!(leader.run(9_000, own_ms, 1), None);
-        leader
-    };
-    assert_eq!(chosen(1).run(60, 50, 1), Some(2));
-    assert_eq!(chosen(50).run(60, 200, 1), Some(2));
-
-    let mut recovered = chosen(50);
-    assert_eq!(recovered.run(90, 1, 1), None);
-    assert_eq!(recovered.run(60, 50, 1), Some(2));
-
-    let mut leader = chosen(1);
+    leader.run(100, 1, 1);
     leader.policy.on_priorities_changed();
-    assert_eq!(leader.run(60, 1, 1), Some(2));
+    assert_eq!(leader.run(100, 1, 1), Some(2));
 }
 
 #[test]
-fn a_leader_by_priority_that_is_slow_gives_way_at_once_every_time() {
-    let mut leader = Leader::new(0);
-    for _ in 0..6 {
-        leader.policy.on_transferred_here(leader.now, Some(TransferReason::Priority));
-        assert_eq!(leader.run(999, 99, 1), Some(2));
-    }
-    for seconds in [2, 10, 40] {
-        assert_eq!(leader.run(999, 99, 1), Some(seconds), "failed attempts back off");
+fn leadership_returns_if_clients_wait_clearly_longer_than_before() {
+    for (queueing_ms, measured_ms, expected) in [
+        (0, None, None),
+        (0, Some(800), None),
+        (0, Some(801), Some(1)),
+        (1_000, Some(2_000), None),
+        (1_000, Some(2_500), Some(1)),
+    ] {
+        let mut leader = Leader::on_trial(queueing_ms);
+        leader.candidate.is_caught_up = false;
+        leader.measured_ms = measured_ms;
+        assert_eq!(leader.run(10_000, 10, 200), expected, "{queueing_ms} {measured_ms:?}");
+        assert_eq!(leader.policy.is_barred(leader.now.after(100_000_000), OWN), expected.is_some());
     }
 }
 
 #[test]
-fn a_priority_is_suspended_after_repeated_transfers() {
+fn leadership_does_not_return_to_a_member_that_is_slow_itself() {
+    let mut leader = Leader::on_trial(0);
+    leader.candidate.waits_for_leader = false;
+    leader.measured_ms = Some(5_000);
+    assert_eq!(leader.run(100, 10, 10), None);
+}
+
+#[test]
+fn a_trial_ends_with_the_return_or_an_operators_choice() {
+    let ends: [fn(&mut Policy); 2] = [|it| it.on_leader(OTHER, Term(3)), Policy::on_chosen];
+    for end in ends {
+        let mut leader = Leader::on_trial(0);
+        end(&mut leader.policy);
+        leader.measured_ms = Some(5_000);
+        assert_eq!(leader.run(100, 10, 10), None);
+    }
+}
+
+#[test]
+fn a_chosen_leader_stays_until_it_is_clearly_slower_than_it_was() {
     let mut leader = Leader::new(1);
-    for seconds in [2, 10, 40, 160, SUSPENSION_TIMEOUTS + 2] {
-        assert_eq!(leader.run(9_000, 1, 1), Some(seconds));
-    }
+    leader.policy.on_chosen();
+    assert_eq!(leader.run(10_000, 100, 1), None);
+    assert_eq!(leader.run(100, 215, 1), None);
+    assert_eq!(leader.run(100, 216, 1), Some(2));
 }
 
 #[test]
-fn an_operators_choice_outlasts_the_absence_of_a_faster_member() {
-    for seconds_before_absence in [0, 10] {
-        let mut leader = Leader::new(0);
-        leader.policy.on_transferred_here(leader.now, None);
-        for (seconds, candidate_ms) in [(seconds_before_absence, 1), (300, 50), (300, 1)] {
-            assert_eq!(leader.run(seconds, 50, candidate_ms), None);
-        }
-        assert_eq!(leader.run(60, 200, 1), Some(2));
-    }
-}
-
-#[test]
-fn a_member_that_reaches_more_voters_takes_over_after_a_fixed_time() {
+fn reaching_more_voters_outweighs_latency_and_an_operators_choice() {
     let mut leader = Leader::new(0);
-    leader.policy.on_transferred_here(leader.now, None);
-    for (additional_voters, seconds) in [(1, 9), (0, 2), (1, 9), (0, 2)] {
-        leader.additional_voters = additional_voters;
-        assert_eq!(leader.run(seconds, 1, 99), None);
-    }
-    leader.additional_voters = 1;
-    for _ in 0..4 {
-        assert_eq!(leader.run(60, 1, 99), Some(10));
-    }
+    leader.policy.on_chosen();
+    leader.candidate.additional_voters = 1;
+    assert_eq!(leader.run(100, 1, 500), Some(10));
 }

@@ -10,12 +10,15 @@ use crate::replica::shared::Shared;
 
 impl Placement {
     /// Handles a reason why this member should not lead. Returns whether a transfer has begun.
+    /// `is_hub` says that some voters reach this leader, but not each other.
     pub(in crate::replica) fn on_impediment<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
         impediment: Impediment,
+        is_hub: bool,
     ) -> bool {
         let node = &shared.node;
+        let is_needed = is_hub && self.connectivity_term == Some(node.current_term());
         let retry_us = retry_timeouts(impediment) * shared.options.raft.election_timeout_us;
         if self
             .impeded
@@ -26,10 +29,10 @@ impl Placement {
         let target = match impediment {
             Impediment::LacksState(source) => Some(source),
             // Serving all voters comes first. The two reasons would otherwise alternate.
-            Impediment::CannotBackUp(_) if self.is_needed_for_connectivity(node) => None,
-            // A working cluster is not handed to a member that could not replicate.
+            Impediment::CannotBackUp(_) if is_needed => None,
+            // A working cluster is not handed to a member that has recently given way.
             Impediment::CannotBackUp(_) => {
-                next_voter(node, |id| !self.policy.has_failed(shared.now, id))
+                next_voter(node, |id| !self.policy.is_barred(shared.now, id))
             }
             Impediment::CannotApply(_) => {
                 next_voter(node, |_| true).or_else(|| node.best_successor(shared.now))
@@ -43,21 +46,8 @@ impl Placement {
         let transfer = AutomaticTransfer::without_estimates(target, TransferReason::Impeded);
         shared.push(Job::AutomaticTransfer(transfer));
         // A congested successor may return the leadership, if this member can serve by then.
-        self.announce(shared, target, Some(TransferReason::Impeded));
+        self.announce(shared, target, Some(TransferReason::Impeded), 0);
         true
-    }
-
-    /// Whether this member leads because it reaches more voters, and some of these still do not
-    /// reach each other.
-    fn is_needed_for_connectivity(&self, node: &Node) -> bool {
-        let reached = || {
-            let voters = node.configuration().voters.iter();
-            voters.filter_map(|(id, _)| Some((id, self.monitor.report_of(id)?)))
-        };
-        self.connectivity_term == Some(node.current_term())
-            && reached().any(|(from, report)| {
-                reached().any(|(to, _)| to != from && report.round_trip_us(to).is_none())
-            })
     }
 }
 

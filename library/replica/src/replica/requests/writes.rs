@@ -17,7 +17,7 @@ use crate::message::{
     PeerMessage,
 };
 use crate::proposal::command::{self, Body, Conditions, ProposalId};
-use crate::proposal::pending::{Attempt, PendingProposals};
+use crate::proposal::pending::{Attempt, PendingProposals, WriteTimes};
 use crate::replica::proposal_rules::ProposalRules;
 use crate::replica::shared::Shared;
 use crate::request::{Failure, Reply, RequestId};
@@ -48,6 +48,10 @@ impl Writes {
 
     pub(super) fn len(&self) -> usize {
         self.pending.len()
+    }
+
+    pub(super) fn times(&self) -> WriteTimes {
+        self.pending.times()
     }
 
     pub(super) fn check_invariants(&self) {

@@ -11,10 +11,12 @@ use std::collections::BTreeMap;
 use tenure_raft::quorum::quorum_value;
 use tenure_raft::{Configuration, NodeId, Quorum, Time};
 
-use super::latency::MARGIN_US;
-use super::types::LatencyReport;
+use super::report::LatencyReport;
 use super::window::{SAMPLES, Window};
 
+/// The difference in latency, in microseconds, that does not matter. Busy machines and the zones of
+/// one region differ by less.
+pub(crate) const MARGIN_US: u64 = 15_000;
 /// The number of rounds per election timeout while measurements change. Otherwise there is one.
 const FAST_RATE: u64 = 4;
 /// The number of election timeouts without a reply after which a peer's measurements are dropped.
@@ -254,6 +256,7 @@ impl Monitor {
             scheduling_us,
             can_lead: false,
             idle_us: None,
+            write_us: None,
         }
     }
 }
