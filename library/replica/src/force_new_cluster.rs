@@ -84,6 +84,7 @@ impl<D: Disk> RecoveredStorage<D> {
     }
 
     /// Applies the whole log to `state`, and removes all other members. Nothing is written yet.
+    /// `peer_urls` are this member's new URLs, if it has moved.
     ///
     /// # Errors
     ///
@@ -92,6 +93,7 @@ impl<D: Disk> RecoveredStorage<D> {
         mut self,
         start: &Start,
         mut state: State<M>,
+        peer_urls: Option<Vec<String>>,
     ) -> Result<ForcedCluster<M, D>, RecoveryError> {
         let id = start.record.identity.member_id;
         if !self.configuration().is_member(id) {
@@ -99,6 +101,11 @@ impl<D: Disk> RecoveredStorage<D> {
         }
         let mut context = self.configuration().context.clone();
         context.retain(|&member, _| member == id);
+        if let Some(peer_urls) = peer_urls {
+            // New members would otherwise dial the old address, where the original may still run.
+            let info = MemberInfo::from_configuration(self.configuration(), id);
+            context.insert(id, MemberInfo { peer_urls, ..info }.encode());
+        }
         let configuration = Configuration { context, ..Configuration::from_voters([id]) };
         let mut term = Term(self.restored.hard_state.current_term.0 + TERM_JUMP);
         term = term.max(first_term(start.options.unix_time));

@@ -30,6 +30,9 @@ pub struct OwnData<'a> {
     pub is_leaving: bool,
     /// Whether the member's cluster has removed the member that has forced the peer's history.
     pub has_removed_survivor: bool,
+    /// Whether the peer is no member of this member's cluster, and that cluster has recently had a
+    /// leader.
+    pub serves_without_peer: bool,
 }
 
 /// A member's decision on a new connection, after it has received the peer's [`Hello`].
@@ -226,6 +229,25 @@ impl IdentityFault {
 /// Decides whether a member accepts a peer, rejects it, or must itself stop. `own` is the hello
 /// that the member would send to that peer now, and `peer` is the hello that it has received.
 pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
+    match compare(own, data, peer) {
+        Verdict::Stop(_) if is_stranger(own, data, peer) => Verdict::Refuse(Mismatch::History),
+        verdict => verdict,
+    }
+}
+
+/// Whether `peer` has another history, and no standing to stop this member. It may belong to a
+/// recovery drill on a copy of the cluster's data, which looks like a real recovery.
+fn is_stranger(own: &Hello, data: OwnData<'_>, peer: &Hello) -> bool {
+    let has_other_history =
+        matches!(own.history.compare(&peer.history), Relation::ReplacedBy | Relation::Unrelated);
+    // If this member had been forced, it would have the new history. So its copy was.
+    let is_from_own_copy =
+        peer.history.forced_by == Some(own.from) && own.history.forced_by != Some(own.from);
+    has_other_history && (data.serves_without_peer || is_from_own_copy)
+}
+
+/// Returns the verdict for a peer whose word counts.
+fn compare(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     let by = peer.from;
     if peer.cluster_id != own.cluster_id {
         return Verdict::Refuse(Mismatch::Cluster { own: own.cluster_id, peers: peer.cluster_id });

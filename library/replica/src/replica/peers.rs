@@ -129,6 +129,8 @@ impl Peers {
             is_founder: !self.record().founders.is_empty(),
             is_leaving: has_committed_own_removal(shared, cluster),
             has_removed_survivor: peer.history.forced_by.is_some_and(|id| cluster.is_removed(id)),
+            serves_without_peer: !shared.node.knows(peer.from)
+                && shared.node.leaderless_us(shared.now) < shared.options.unknown_peer_timeout_us(),
         };
         let verdict = judge(&self.hello(shared, cluster, peer.from), data, peer);
         match &verdict {

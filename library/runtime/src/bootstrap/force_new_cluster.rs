@@ -38,7 +38,7 @@ pub(super) async fn remove_other_members<M: StateMachine>(
     let others = survivor.configuration().members().filter(|&id| id != member_id);
     let left: Vec<_> = others.map(|id| format!("{:x}", id.as_u64())).collect();
     let last = survivor.last();
-    let forced = survivor.force_new_cluster(start, state)?;
+    let forced = survivor.force_new_cluster(start, state, new_peer_urls(options, start))?;
     let record = &mut start.record;
     let before = record.clone();
     record.history = forced.history.clone();
@@ -66,4 +66,13 @@ pub(super) async fn remove_other_members<M: StateMachine>(
         options.option_names.force_new_cluster
     );
     Ok(state)
+}
+
+/// Returns the peer URLs in the options, if the operator has changed them since the member's first
+/// start. Unchanged ones may be older than the last update of the member's URLs.
+fn new_peer_urls(options: &Options, start: &Start) -> Option<Vec<String>> {
+    let urls = options.initial_advertise_peer_urls.as_ref()?;
+    let mut urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
+    urls.sort();
+    (urls.join(",") != start.record.flags.peer_urls).then_some(urls)
 }

@@ -273,3 +273,34 @@ async fn a_voter_grants_no_claim_while_it_can_lose_its_last_entry() {
     cluster.machine(1).set_disk_stalled(false);
     assert!(serves(&moved).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_drill_on_a_copy_stops_no_member_of_the_original_cluster() {
+    // The drill's second member dials the original of its survivor, or any other member.
+    for dialed in [None, Some(0), Some(2)] {
+        let cluster = Cluster::new(1, 3);
+        let members = start_all(&cluster, 3).await;
+        cluster.machine(SPARE).replace_directory("/data", &copy_first(&cluster));
+        (0..3).for_each(|original| cut(&cluster, SPARE, original));
+        let mut options = cluster.options(SPARE).join_existing(false).force_new_cluster(true);
+        options.initial_advertise_peer_urls = Some(vec![cluster.url(SPARE).parse().unwrap()]);
+        "m0".clone_into(&mut options.name);
+        let copy = Member::start(options, Counter::default()).await.unwrap();
+        propose(&copy, 1).await;
+        assert_eq!(copy.members()[0].peer_urls, [cluster.url(SPARE)]);
+        if let Some(number) = dialed {
+            copy.update_member(copy.id(), &cluster.url(number)).await.unwrap();
+        }
+
+        let second = SPARE + 1;
+        copy.add_learner(&cluster.url(second)).await.unwrap();
+        let list = format!("m0={},new={}", cluster.url(SPARE), cluster.url(second));
+        let host = Host::simulated(&cluster.machine(second));
+        let options = Options::new("new", "/data", &list).host(host).join_existing(true);
+        let _second = Member::start(options, Counter::default()).await.unwrap();
+        sleep(LONG).await;
+        for member in &members {
+            assert!(serves(member).await, "{dialed:?}");
+        }
+    }
+}

@@ -174,7 +174,7 @@ impl Cluster {
         let start = Start { record, options, log_options: self.log_options, seed: 1 };
         let mut state = State::new(machine(), Index(0));
         recover(&start, &mut state, disks.log.clone(), disks.checkpoints.clone())?
-            .force_new_cluster(&start, state)?
+            .force_new_cluster(&start, state, None)?
             .write()?;
         Ok(())
     }

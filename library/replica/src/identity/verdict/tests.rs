@@ -15,6 +15,7 @@ const ESTABLISHED: OwnData<'_> = OwnData {
     is_founder: true,
     is_leaving: false,
     has_removed_survivor: false,
+    serves_without_peer: false,
 };
 const NEW: OwnData<'_> = OwnData { is_new: true, ..ESTABLISHED };
 
