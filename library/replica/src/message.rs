@@ -337,6 +337,7 @@ impl PeerMessage {
                 | Message::TermCheck { .. }
                 | Message::TermCheckReply { .. } => 0,
             },
+            PeerMessage::Placement(PlacementMessage::BulkProbe { bytes, .. }) => *bytes as usize,
             PeerMessage::Forward(forward) => forward.commands.iter().map(Bytes::len).sum(),
             PeerMessage::ForwardRefused(ForwardRefused { attempts, .. })
             | PeerMessage::ForwardProbe(ForwardProbe { attempts, .. })
@@ -375,6 +376,7 @@ impl PeerMessage {
         match self {
             PeerMessage::Raft(envelope) => envelope.message.is_bulk(),
             PeerMessage::Forward(forward) => !forward.is_urgent,
+            PeerMessage::Placement(probe) => matches!(probe, PlacementMessage::BulkProbe { .. }),
             // A probe shares the lane of the forwards: if it overtook them, it would find their
             // writes missing.
             PeerMessage::ForwardProbe(_) | PeerMessage::Repair(_) => true,
@@ -387,7 +389,6 @@ impl PeerMessage {
             | PeerMessage::Acknowledged(_)
             | PeerMessage::Takeover(_)
             | PeerMessage::ExtendTimers(_)
-            | PeerMessage::Placement(_)
             | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::LogMatch(_)
             | PeerMessage::StateHash { .. } => false,

@@ -198,7 +198,9 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         }
         PeerMessage::MembersChanged(changed) => [changed.incarnation, changed.number.0, 0],
         PeerMessage::Placement(
-            PlacementMessage::Probe { id, .. } | PlacementMessage::Reply { id, .. },
+            PlacementMessage::Probe { id, .. }
+            | PlacementMessage::BulkProbe { id, .. }
+            | PlacementMessage::Reply { id, .. },
         ) => [id.incarnation, id.sent_at.0, 0],
         PeerMessage::DiskSpace { is_short } => [u64::from(*is_short), 0, 0],
         PeerMessage::LogMatch(LogMatch::Request { term, committed, .. }) => {

@@ -6,12 +6,19 @@ use tenure_replica::{
 };
 
 use super::{DecodeError, index, node_id, term};
+use crate::pb::latency_reply::BandwidthTest;
 use crate::pb::transfer_notice::Reason;
 use crate::{MAX_ITEMS, pb};
 
 pub(crate) fn parse_latency_probe(probe: pb::LatencyProbe) -> Result<PeerMessage, DecodeError> {
+    let id = ProbeId { incarnation: probe.incarnation, sent_at: Time(probe.sent_at_us) };
+    if !probe.padding.is_empty() {
+        let bytes = u32::try_from(probe.padding.len()).unwrap_or(u32::MAX);
+        return Ok(PeerMessage::Placement(PlacementMessage::BulkProbe { id, bytes }));
+    }
     Ok(PeerMessage::Placement(PlacementMessage::Probe {
-        id: ProbeId { incarnation: probe.incarnation, sent_at: Time(probe.sent_at_us) },
+        id,
+        test_bytes: probe.test_bytes,
         transfer: probe.transfer.map(parse_notice).transpose()?,
         longest_wait_us: probe.longest_wait_us,
         applied_index: index(probe.applied_index)?,
@@ -47,6 +54,11 @@ pub(crate) fn parse_latency_reply(reply: pb::LatencyReply) -> Result<PeerMessage
     if reply.peers.len() != reply.round_trips_us.len() {
         return Err(DecodeError::Missing("a round trip"));
     }
+    let carries_load = match reply.bandwidth_test() {
+        BandwidthTest::Unsupported | BandwidthTest::Passed => Some(true),
+        BandwidthTest::Failed => Some(false),
+        BandwidthTest::Open => None,
+    };
     let pairs = reply.peers.into_iter().zip(reply.round_trips_us);
     let round_trips = pairs.map(|(peer, us)| node_id(peer).map(|peer| (peer, us)));
     Ok(PeerMessage::Placement(PlacementMessage::Reply {
@@ -59,6 +71,7 @@ pub(crate) fn parse_latency_reply(reply: pb::LatencyReply) -> Result<PeerMessage
             can_lead: reply.can_lead,
             idle_us: reply.idle_us,
             write_us: reply.write_us,
+            carries_load,
         },
     }))
 }

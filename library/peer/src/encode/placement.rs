@@ -3,17 +3,28 @@
 use tenure_replica::{PlacementMessage, TransferNotice, TransferReason};
 
 use crate::pb;
+use crate::pb::latency_reply::BandwidthTest;
 use crate::pb::transfer_notice::Reason;
 
 pub(crate) fn placement(message: &PlacementMessage) -> pb::frame::Body {
     match message {
-        PlacementMessage::Probe { id, transfer, longest_wait_us, applied_index } => {
+        PlacementMessage::Probe { id, transfer, longest_wait_us, applied_index, test_bytes } => {
             pb::frame::Body::LatencyProbe(pb::LatencyProbe {
                 incarnation: id.incarnation,
                 sent_at_us: id.sent_at.0,
                 transfer: transfer.map(notice),
                 longest_wait_us: *longest_wait_us,
                 applied_index: applied_index.0,
+                test_bytes: *test_bytes,
+                padding: bytes::Bytes::new(),
+            })
+        }
+        PlacementMessage::BulkProbe { id, bytes } => {
+            pb::frame::Body::LatencyProbe(pb::LatencyProbe {
+                incarnation: id.incarnation,
+                sent_at_us: id.sent_at.0,
+                padding: vec![0; *bytes as usize].into(),
+                ..pb::LatencyProbe::default()
             })
         }
         PlacementMessage::Reply { id, report, oldest_forward } => {
@@ -27,6 +38,11 @@ pub(crate) fn placement(message: &PlacementMessage) -> pb::frame::Body {
                 can_lead: report.can_lead,
                 idle_us: report.idle_us,
                 write_us: report.write_us,
+                bandwidth_test: i32::from(match report.carries_load {
+                    None => BandwidthTest::Open,
+                    Some(true) => BandwidthTest::Passed,
+                    Some(false) => BandwidthTest::Failed,
+                }),
                 oldest_forward: *oldest_forward,
             })
         }

@@ -1010,7 +1010,7 @@ pub mod change_refused {
     }
 }
 /// A request for an immediate LatencyReply.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LatencyProbe {
     #[prost(uint64, tag = "1")]
     pub incarnation: u64,
@@ -1026,6 +1026,12 @@ pub struct LatencyProbe {
     /// The sender's applied index. Version 0.1.0 sends its commit index.
     #[prost(uint64, tag = "5")]
     pub applied_index: u64,
+    /// The size of the bandwidth test that a leader asks for, or 0.
+    #[prost(uint32, tag = "6")]
+    pub test_bytes: u32,
+    /// The zeros with which a follower tests its bandwidth. Such a probe has no other content.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub padding: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferNotice {
@@ -1129,6 +1135,54 @@ pub struct LatencyReply {
     /// The time that the writes of the responder's clients now take, if there are any.
     #[prost(uint32, optional, tag = "10")]
     pub write_us: ::core::option::Option<u32>,
+    #[prost(enumeration = "latency_reply::BandwidthTest", tag = "11")]
+    pub bandwidth_test: i32,
+}
+/// Nested message and enum types in `LatencyReply`.
+pub mod latency_reply {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum BandwidthTest {
+        /// The responder has version 0.1.0, and is assumed to pass.
+        Unsupported = 0,
+        Open = 1,
+        Passed = 2,
+        Failed = 3,
+    }
+    impl BandwidthTest {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unsupported => "UNSUPPORTED",
+                Self::Open => "OPEN",
+                Self::Passed => "PASSED",
+                Self::Failed => "FAILED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNSUPPORTED" => Some(Self::Unsupported),
+                "OPEN" => Some(Self::Open),
+                "PASSED" => Some(Self::Passed),
+                "FAILED" => Some(Self::Failed),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -284,6 +284,7 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
             transfer,
             longest_wait_us,
             applied_index,
+            test_bytes: longest_wait_us as u32,
         },
     );
     let reply =
@@ -295,6 +296,7 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
                     (disk_us, scheduling_us, can_lead, [idle_us, oldest_forward]),
                 )| {
                     let write_us = oldest_forward.map(|it| it as u32);
+                    let carries_load = idle_us.map(|it| it % 2 == 0);
                     let report = LatencyReport {
                         round_trips_us,
                         disk_us,
@@ -302,11 +304,13 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
                         can_lead,
                         idle_us,
                         write_us,
+                        carries_load,
                     };
                     PlacementMessage::Reply { id, report, oldest_forward }
                 },
             );
-    prop_oneof![probe, reply].prop_map(PeerMessage::Placement)
+    let bulk = (id(), 1..100_u32).prop_map(|(id, bytes)| PlacementMessage::BulkProbe { id, bytes });
+    prop_oneof![probe, bulk, reply].prop_map(PeerMessage::Placement)
 }
 
 fn any_urls() -> impl Strategy<Value = Vec<String>> {

@@ -257,6 +257,7 @@ impl Monitor {
             can_lead: false,
             idle_us: None,
             write_us: None,
+            carries_load: None,
         }
     }
 }

@@ -28,6 +28,9 @@ pub struct LatencyReport {
     /// The time from the arrival of a client's write until it is applied at this member; `None`
     /// without recent writes, and in a member's own status.
     pub write_us: Option<u32>,
+    /// The result of the member's recent bandwidth test: whether its links could carry the load.
+    /// `None` if it has none.
+    pub carries_load: Option<bool>,
 }
 
 impl LatencyReport {

@@ -2,11 +2,12 @@
 //!
 //! The leader *prefers* a candidate that reaches more voters, that is predicted to be clearly
 //! faster, or that has a higher priority and is about as fast as the fastest member. It transfers
-//! once it has preferred the candidate for a moment.
+//! once it has preferred the candidate for a moment, in which the candidate must pass a
+//! [bandwidth test](crate::health::bandwidth).
 //!
-//! A prediction knows nothing of bandwidth or load, so every automatic transfer is a [`Trial`]: if
-//! clients fare worse afterwards, leadership returns. Both ends of a transfer get a [`Bar`], which
-//! keeps leadership from moving to them again for a time that grows.
+//! A prediction can be wrong, and the load can change, so every automatic transfer is a [`Trial`]:
+//! if clients fare worse afterwards, leadership returns. Both ends of a transfer get a [`Bar`],
+//! which keeps leadership from moving to them again for a time that grows.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -197,7 +198,11 @@ impl Policy {
     /// are needed soon.
     pub(crate) fn is_undecided(&self, now: Time) -> bool {
         let is_new = |it: Trial| now.since_us(it.began) < BAR_TIMEOUTS * self.election_timeout_us;
-        !self.preferred.is_empty() || self.trial.is_some_and(is_new)
+        self.has_preference() || self.trial.is_some_and(is_new)
+    }
+
+    pub(crate) fn has_preference(&self) -> bool {
+        !self.preferred.is_empty()
     }
 
     // ---- Decisions ------------------------------------------------------------------------------
@@ -217,8 +222,14 @@ impl Policy {
             let earlier = self.preferred.get(&candidate.id).filter(|it| it.hold_us == hold_us);
             let since = earlier.map_or(now, |it| it.since);
             self.preferred.insert(candidate.id, Preference { since, last_at: now, hold_us });
-            if now.since_us(since) >= hold_us {
-                due.push((candidate, reason));
+            // The predecessor has carried the load, and a voter without a leader needs one anyway.
+            let needs_test =
+                !matches!(reason, TransferReason::Congested | TransferReason::Connectivity);
+            match if needs_test { candidate.carries_load } else { Some(true) } {
+                _ if now.since_us(since) < hold_us => {}
+                Some(true) => due.push((candidate, reason)),
+                Some(false) => self.bar(now, candidate.id, self.strikes(candidate.id) + 1),
+                None => {}
             }
         }
         let (target, reason) = due

@@ -31,6 +31,8 @@ pub(crate) struct Candidate {
     pub(crate) additional_voters: usize,
     /// Whether the candidate could take over at once.
     pub(crate) is_caught_up: bool,
+    /// The result of the candidate's bandwidth test, once there is one.
+    pub(crate) carries_load: Option<bool>,
     /// Whether the candidate is receiving entries, and stores and applies them as fast as they
     /// arrive. If its clients wait nonetheless, they wait for the leader.
     pub(crate) waits_for_leader: bool,
@@ -91,6 +93,7 @@ fn candidate(view: &View<'_>, id: NodeId, priority: u32, timeout_us: u64) -> Opt
         latency_us: view.predicted_us(id, report)?,
         additional_voters,
         is_caught_up: follower.is_caught_up,
+        carries_load: report.carries_load,
         waits_for_leader: report.idle_us.is_some_and(|idle_us| idle_us < timeout_us),
     })
 }

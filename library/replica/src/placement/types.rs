@@ -118,6 +118,15 @@ pub enum PlacementMessage {
         longest_wait_us: u64,
         /// The sender's applied index, by which the other members measure their lag.
         applied_index: Index,
+        /// The size of the bandwidth test that the sender asks its followers for; 0 for none.
+        test_bytes: u32,
+    },
+    /// A probe of the given size, for a bandwidth test. It travels like an entry.
+    BulkProbe {
+        /// The id that the reply must repeat.
+        id: ProbeId,
+        /// The size of the padding.
+        bytes: u32,
     },
     /// The response to a probe.
     Reply {

@@ -6,6 +6,7 @@ use tenure_raft::{Configuration, Event, Index, Node, NodeId, Time};
 
 use super::shared::Shared;
 use crate::Options;
+use crate::health::bandwidth::{BandwidthTest, Load, MAX_TEST_BYTES};
 use crate::health::lag::Lag;
 use crate::health::monitor::Monitor;
 use crate::health::report::{LatencyReport, ProbeId};
@@ -13,7 +14,8 @@ use crate::health::view::{Follower, View};
 use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::machine::StateMachine;
-use crate::placement::types::LeaderPlacement;
+use crate::message::PeerMessage;
+use crate::placement::types::{LeaderPlacement, PlacementMessage};
 use crate::proposal::pending::WriteTimes;
 
 /// The component of a replica that measures. It decides nothing.
@@ -21,6 +23,8 @@ use crate::proposal::pending::WriteTimes;
 pub(super) struct Health {
     monitor: Monitor,
     lag: Lag,
+    load: Load,
+    test: Option<BandwidthTest>,
     /// Whether this member could lead, as of the last round.
     can_lead: bool,
     /// The last entry that could be applied at the previous round.
@@ -54,6 +58,8 @@ impl Health {
         Health {
             monitor: Monitor::new(now, seed, options.raft.election_timeout_us),
             lag: Lag::default(),
+            load: Load::default(),
+            test: None,
             can_lead: false,
             applicable: Index(0),
             favors_early_commit: false,
@@ -122,6 +128,35 @@ impl Health {
     ) {
         if id.incarnation == shared.identity.incarnation {
             self.monitor.on_reply(shared.now, from, id.sent_at, report);
+        } else if let Some(test) = self.test.as_mut().filter(|it| id == test_id(shared, it.began)) {
+            test.on_reply(shared.now, from);
+        }
+    }
+
+    /// The size of the bandwidth test that shows whether a member could carry the present load.
+    pub(super) fn test_bytes(&self, now: Time) -> u32 {
+        self.load.test_bytes(now)
+    }
+
+    /// Begins the bandwidth test that `leader` has asked for, unless there is a recent one.
+    pub(super) fn test_bandwidth<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        leader: NodeId,
+        bytes: u32,
+    ) {
+        let is_voter = |id| shared.node.configuration().is_voter(id);
+        let is_recent = self.test.as_ref().is_some_and(|it| !it.has_expired(shared.now));
+        if is_recent || !is_voter(shared.node.id()) {
+            return;
+        }
+        let bytes = bytes.min(MAX_TEST_BYTES);
+        let mut receivers = self.monitor.typical().round_trips_us;
+        receivers.retain(|&(id, _)| id != leader && is_voter(id));
+        self.test = Some(BandwidthTest::new(shared.now, bytes, &receivers));
+        let probe = PlacementMessage::BulkProbe { id: test_id(shared, shared.now), bytes };
+        for (to, _) in receivers {
+            shared.send(to, PeerMessage::Placement(probe.clone()));
         }
     }
 
@@ -158,6 +193,7 @@ impl Health {
             && (hard_state.is_some() || !entries.is_empty())
         {
             self.monitor.on_write_began(now);
+            self.load.record(now, entries.iter().map(|entry| entry.size_bytes() as u64).sum());
         }
     }
 
@@ -205,7 +241,11 @@ impl Health {
         writes: WriteTimes,
     ) -> LatencyReport {
         let write_us = self.write_us(shared, writes).map(|us| us.try_into().unwrap_or(u32::MAX));
-        LatencyReport { idle_us: self.idle_us(shared), write_us, ..self.parts() }
+        let test = self.test.as_ref().filter(|it| !it.has_expired(shared.now));
+        let node = &shared.node;
+        let carries_load =
+            test.and_then(|it| it.result(shared.now, node.configuration(), node.id()));
+        LatencyReport { idle_us: self.idle_us(shared), write_us, carries_load, ..self.parts() }
     }
 
     /// The time from a write's arrival until it is applied here, in microseconds: that of the latest
@@ -291,6 +331,12 @@ impl Health {
             blocked_us: blocked.map_or(0, |it| now.since_us(it.since)),
         }
     }
+}
+
+/// Returns the id of the probes of a bandwidth test. The inverted incarnation tells their replies
+/// from those to ordinary probes, also if a member of version 0.1.0 replies.
+fn test_id<M: StateMachine>(shared: &Shared<M>, began: Time) -> ProbeId {
+    ProbeId { incarnation: !shared.identity.incarnation, sent_at: began }
 }
 
 /// Whether `node` has entries to store or apply, or a snapshot to install.

@@ -40,6 +40,8 @@ pub(super) struct Placement {
     /// The election priorities in the latest configuration, except those that are 0.
     priorities: BTreeMap<NodeId, u32>,
     is_shutting_down: bool,
+    /// Whether the links with every quorum had begun to stall in this leader's latest round.
+    may_be_stalled: bool,
     /// This member's latest transfer, and the time until which its probes announce it.
     announced: Option<(TransferNotice, Time)>,
     /// The latest transfer that each peer has announced, and the first probe that carried it.
@@ -68,6 +70,7 @@ impl Placement {
             policy: Policy::new(options.raft.election_timeout_us),
             priorities: priorities(node.configuration()),
             is_shutting_down: false,
+            may_be_stalled: false,
             announced: None,
             notices: BTreeMap::new(),
             previous_term: None,
@@ -103,6 +106,7 @@ impl Placement {
         view: &View<'_>,
     ) -> Option<Decision> {
         let Shared { node, now, options, .. } = shared;
+        self.may_be_stalled = view.stalled_us() >= options.raft.election_timeout_us;
         // A stall also ends a transfer, whose queue would never drain.
         if let Some(successor) = self.successor_if_stalled(*now, options, view) {
             let transfer = AutomaticTransfer::without_estimates(successor, TransferReason::Stalled);
@@ -123,8 +127,13 @@ impl Placement {
         self.policy.is_undecided(now) || self.is_transferring(now)
     }
 
+    /// Whether this leader needs to know which of its followers could carry the load.
+    pub(super) fn wants_test(&self) -> bool {
+        self.may_be_stalled || self.policy.has_preference()
+    }
+
     /// Returns the member that should take over, if this leader's entries reach no quorum while
-    /// other voters reach each other.
+    /// other voters reach each other with theirs.
     fn successor_if_stalled(
         &self,
         now: Time,
@@ -133,8 +142,10 @@ impl Placement {
     ) -> Option<NodeId> {
         let is_untried = |id| !self.policy.is_barred(now, id);
         // This leader will refuse its vote to all of them if its log is longer.
-        let electable =
-            view.followers.iter().filter(|&(&id, _)| view.reaches_quorum(id, Some(view.leader)));
+        let electable = view.followers.iter().filter(|&(&id, it)| {
+            view.reaches_quorum(id, Some(view.leader))
+                && it.report.is_some_and(|report| report.carries_load == Some(true))
+        });
         let (&best, _) = electable.max_by_key(|&(&id, it)| (it.match_index, is_untried(id)))?;
         let timeouts = if is_untried(best) { STALL_TIMEOUTS } else { REPEATED_STALL_TIMEOUTS };
         let limit_us = timeouts * options.raft.election_timeout_us;

@@ -39,11 +39,13 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn probe(&mut self) {
         let shared = &mut self.shared;
+        let wants_test = shared.node.role() == RoleKind::Leader && self.placement.wants_test();
         let probe = PlacementMessage::Probe {
             id: ProbeId { incarnation: shared.identity.incarnation, sent_at: shared.now },
             transfer: self.placement.announced(shared.now),
             longest_wait_us: self.requests.longest_wait_us(),
             applied_index: shared.node.log().last_applied(),
+            test_bytes: if wants_test { self.health.test_bytes(shared.now) } else { 0 },
         };
         shared.broadcast(&PeerMessage::Placement(probe));
     }
@@ -55,21 +57,26 @@ impl<M: StateMachine> Replica<M> {
         }
         let term = self.shared.node.current_term();
         match message {
-            PlacementMessage::Probe { id, transfer, longest_wait_us, applied_index } => {
+            PlacementMessage::Probe {
+                id,
+                transfer,
+                longest_wait_us,
+                applied_index,
+                test_bytes,
+            } => {
                 let is_from_leader = self.shared.is_leader(from, term);
                 let wait_us = if is_from_leader { longest_wait_us } else { 0 };
                 self.requests.on_remote_wait(&self.shared, wait_us);
                 self.health.on_probe(&self.shared, applied_index);
-                let mut report = self.health.report(&self.shared, self.requests.write_times());
-                report.can_lead &= !self.placement.is_shutting_down();
-                let oldest_forward =
-                    self.requests.oldest_attempt_in(term).filter(|_| is_from_leader);
-                let reply = PlacementMessage::Reply { id, report, oldest_forward };
-                self.shared.send(from, PeerMessage::Placement(reply));
+                if is_from_leader && test_bytes > 0 {
+                    self.health.test_bandwidth(&mut self.shared, from, test_bytes);
+                }
+                self.reply_to_probe(from, id);
                 if let Some(notice) = transfer {
                     self.placement.on_notice(&self.shared, from, id, notice);
                 }
             }
+            PlacementMessage::BulkProbe { id, .. } => self.reply_to_probe(from, id),
             PlacementMessage::Reply { id, report, oldest_forward } => {
                 if self.shared.node.role() == RoleKind::Leader {
                     let is_missing = oldest_forward
@@ -80,6 +87,16 @@ impl<M: StateMachine> Replica<M> {
                 self.health.on_reply(&self.shared, from, id, report);
             }
         }
+    }
+
+    fn reply_to_probe(&mut self, from: NodeId, id: ProbeId) {
+        let term = self.shared.node.current_term();
+        let mut report = self.health.report(&self.shared, self.requests.write_times());
+        report.can_lead &= !self.placement.is_shutting_down();
+        let oldest_forward = self.requests.oldest_attempt_in(term);
+        let oldest_forward = oldest_forward.filter(|_| self.shared.is_leader(from, term));
+        let reply = PlacementMessage::Reply { id, report, oldest_forward };
+        self.shared.send(from, PeerMessage::Placement(reply));
     }
 
     /// Handles a reason why this member should not lead. Returns whether a transfer has begun.

@@ -7,7 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use prometheus_client::metrics::counter::Counter;
 use tenure_kv::{KeptAlive, Kv, Proposal, Renewals, Written};
 use tenure_raft::{ClusterTime, Time};
-use tenure_runtime::{Failure, Member};
+use tenure_runtime::{Failure, Leadership, Member};
 use tenure_store::{Command, LeaseCommand, LeaseResponse, Response};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -104,13 +104,32 @@ async fn renew(
         return (outcome, ClusterTime(0));
     }
     let began = Instant::now();
-    let outcome = member.propose_guarded(batch, None).await;
+    let outcome = propose_to_each_leader(member, batch).await;
     if began.elapsed() < NEGLIGIBLE_DELAY {
         return (outcome, ClusterTime(0));
     }
     match member.inspect(tenure_kv::Replica::cluster_time).await {
         Ok(now) => (outcome, now),
         Err(failure) => (Err(failure), ClusterTime(0)),
+    }
+}
+
+/// Proposes a batch, and again whenever another leader takes over, until one attempt has finished.
+///
+/// A member learns that its first attempt is lost only when it applies an entry of the new term,
+/// which one that lags may not do in time. Renewing a lease twice does no harm.
+async fn propose_to_each_leader(member: &Member<Kv>, batch: Proposal) -> Result<Written, Failure> {
+    let mut leadership = member.leadership();
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        let term = leadership.borrow_and_update().term;
+        attempts.push(member.propose_guarded(batch.clone(), None));
+        let has_new_leader = |it: &Leadership| it.term > term && it.leader_id.is_some();
+        tokio::select! {
+            biased;
+            Some(outcome) = attempts.next() => return outcome,
+            Ok(()) = async { leadership.wait_for(has_new_leader).await.map(drop) } => {}
+        }
     }
 }
 

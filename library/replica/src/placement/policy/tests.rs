@@ -23,6 +23,7 @@ impl Leader {
             latency_us: 0,
             additional_voters: 0,
             is_caught_up: true,
+            carries_load: Some(true),
             waits_for_leader: true,
         };
         Leader { policy: Policy::new(1_000_000), now: Time(0), candidate, measured_ms: None }
@@ -82,6 +83,17 @@ fn a_member_that_has_not_caught_up_is_no_target() {
     let mut leader = Leader::new(1);
     leader.candidate.is_caught_up = false;
     assert_eq!(leader.run(100, 100, 1), None);
+}
+
+#[test]
+fn a_member_that_fails_its_bandwidth_test_is_barred() {
+    let mut leader = Leader::new(1);
+    leader.candidate.carries_load = None;
+    assert_eq!(leader.run(100, 100, 1), None);
+    leader.candidate.carries_load = Some(false);
+    assert_eq!(leader.run(1, 100, 1), None);
+    leader.candidate.carries_load = Some(true);
+    assert_eq!(leader.run(100, 100, 1), Some(11));
 }
 
 #[test]
