@@ -186,7 +186,7 @@ pub(crate) fn main(arguments: &SimArguments) -> ExitCode {
     }
     if arguments.rules {
         for rule in Rule::ALL {
-            print_line(&format!("{rule}{}", if rule.is_exempt() { " exempt" } else { "" }));
+            print_line(rule.name());
         }
         return ExitCode::SUCCESS;
     }
@@ -304,14 +304,12 @@ impl Totals {
     fn new(changes: &Changes) -> Totals {
         let names = Rule::ALL.iter().map(|rule| rule.name());
         let names = names.filter(|&name| changes.only_rule.is_none_or(|only| only == name));
-        let exempt = Rule::ALL.iter().filter(|rule| rule.is_exempt());
-        let exempt: Vec<&str> = exempt.map(|rule| rule.name()).collect();
         Totals {
             runs: 0,
             simulated_us: 0,
             operations: 0,
             coverage: Coverage::default(),
-            verdicts: Table::new(names, &exempt),
+            verdicts: Table::new(names),
             failures: Vec::new(),
         }
     }
@@ -558,7 +556,6 @@ mod tests {
         let mut totals = Totals::new(&changes);
         let mut verdicts: tenure_sim::Verdicts =
             Rule::ALL.iter().map(|rule| (rule.name(), Verdict::Passed)).collect();
-        verdicts.insert("leader-moves", Verdict::Skipped("exempt"));
         verdicts.insert("progress", Verdict::Skipped("why"));
         verdicts.remove("calm");
         (0..100).for_each(|_| totals.verdicts.add(&verdicts));

@@ -13,7 +13,7 @@ def no_election(cluster):
     """Fails if the term changes during the block. Prints how close the followers came to that.
 
     The exception is one automatic transfer from each member for a slow disk. If the disks are
-    saturated, the leader's larger batches make its syncs the slowest (ADR 59).
+    saturated, the leader's larger batches make its syncs the slowest.
     """
 
     def term():

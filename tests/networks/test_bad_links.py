@@ -1,4 +1,4 @@
-"""Links with a delay, a low bandwidth or an MTU black hole (ADR 62).
+"""Links with a delay, a low bandwidth or an MTU black hole.
 
 Each case prints its figures, which `-rP` shows. Those of etcd are for comparison, and are not
 judged. The variable CONGESTION_CONTROL selects another TCP algorithm than cubic.

@@ -166,16 +166,6 @@ fn reason(pair: (Event, Event)) -> Option<&'static str> {
     if pair.0 == Event::SingleMember && !pair.1.fits(1) {
         return Some("it needs several members");
     }
-    let is_placement_hidden = |(first, second)| {
-        first == Event::Feature(Feature::Placement)
-            && match second {
-                Event::Feature(feature) => feature.hides_placement(),
-                event => event == Event::Disaster(Disaster::RestoredFromBucket),
-            }
-    };
-    if is_placement_hidden(pair) || is_placement_hidden((pair.1, pair.0)) {
-        return Some("the rules of leader placement skip runs with a backup or damaged values");
-    }
     matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_)))
         .then_some("a cluster begins only once")
 }

@@ -108,7 +108,7 @@ fn main() -> ExitCode {
     }
     if arguments.rules {
         for rule in Rule::ALL {
-            println!("{}{}", rule.name(), if rule.is_exempt() { " exempt" } else { "" });
+            println!("{}", rule.name());
         }
         return ExitCode::SUCCESS;
     }
@@ -224,8 +224,7 @@ fn run_map(arguments: &MapArguments) -> ExitCode {
 /// Returns a table with a row for each rule that is on.
 fn empty_table(only_rule: Option<Rule>) -> Table {
     let rules = Rule::ALL.iter().filter(|&&rule| only_rule.is_none_or(|only| only == rule));
-    let exempt = rules.clone().filter(|rule| rule.is_exempt()).map(|rule| rule.name());
-    Table::new(rules.map(|rule| rule.name()), &exempt.collect::<Vec<_>>())
+    Table::new(rules.map(|rule| rule.name()))
 }
 
 /// Plays the next seeds whose plans have a pair that `coverage` lacks, and prints the pairs that

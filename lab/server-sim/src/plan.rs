@@ -260,6 +260,8 @@ kinds! {
         StarvedFollower,
         /// A follower whose uplinks cannot carry the puts gets a priority.
         ThinFavourite,
+        /// The uplinks of such a follower become thin only once it leads.
+        ThinAfterTransfer,
         /// The leader is far from its followers, whose uplinks cannot carry the puts.
         ThinNeighbours,
         /// A single put occupies each link for longer than the TTL of a lease.
@@ -368,11 +370,6 @@ impl Feature {
     /// Whether the feature is the backup, or one of its variations, which follow it in the list.
     pub(crate) fn concerns_backup(self) -> bool {
         self >= Self::Backup
-    }
-
-    /// Whether the feature moves leadership too, so that leader placement cannot be judged.
-    pub(crate) fn hides_placement(self) -> bool {
-        self == Self::DamagedValues || self.concerns_backup()
     }
 
     pub(crate) fn fits(self, members: usize) -> bool {

@@ -99,25 +99,9 @@ impl Rule {
     /// The rules of leader placement.
     pub(crate) const PLACEMENT: [Rule; 3] =
         [Rule::LeaderMoves, Rule::LeaderStays, Rule::TransferFailsNothing];
-    /// The rules of the trials with bad links.
-    const BAD_LINKS: [Rule; 7] = [
-        Rule::NoWorseThanPlainRaft,
-        Rule::ClientsLeave,
-        Rule::StalledLeaderReplaced,
-        Rule::RenewedLeaseLives,
-        Rule::SessionsSurviveOverload,
-        Rule::AbandonedLeaseExpires,
-        Rule::TransferUndone,
-    ];
 
     /// Returns the rule with this name.
     pub fn from_name(name: &str) -> Option<Rule> {
         Rule::ALL.iter().copied().find(|rule| rule.name() == name)
-    }
-
-    /// Whether the rule may skip any share of the runs, and needs no planted fault. That holds for
-    /// the rules of leader placement and bad links, whose bounds have no specification.
-    pub fn is_exempt(self) -> bool {
-        Rule::PLACEMENT.contains(&self) || Rule::BAD_LINKS.contains(&self)
     }
 }

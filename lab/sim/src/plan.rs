@@ -52,8 +52,6 @@ pub struct Plan {
     /// member randomly picks three settings at every start: the minimum size of such a value, the
     /// file size and the cache size.
     pub has_value_files: bool,
-    /// Whether the run ends with a test of leader placement, which takes 84 election timeouts.
-    pub tests_placement: bool,
     /// The rules whose violations are ignored.
     pub rules_off: Vec<Rule>,
 }

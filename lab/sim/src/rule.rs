@@ -63,7 +63,6 @@ rules! {
     ReplicasReadInTurn "replicas-read-in-turn",
     LeaderStickiness "leader-stickiness",
     TransferTargetUpToDate "transfer-target-up-to-date",
-    TransfersBounded "transfers-bounded",
     ReadFollowsQuorum "read-follows-quorum",
     StaleReplyIgnored "stale-reply-ignored",
     ReadSeesCommitted "read-sees-committed",
@@ -110,16 +109,6 @@ rules! {
     Convergence "convergence",
     ChangeCompletes "change-completes",
     WaitingEnds "waiting-ends",
-    LeaderMoves "leader-moves",
-    LeaderStays "leader-stays",
-}
-
-impl Rule {
-    /// Whether the rule may skip any share of its runs, and needs no planted fault. This holds for
-    /// the rules of leader placement, which judge only the few situations that its policy settles.
-    pub fn is_exempt(self) -> bool {
-        matches!(self, Rule::LeaderMoves | Rule::LeaderStays | Rule::TransfersBounded)
-    }
 }
 
 impl fmt::Display for Rule {

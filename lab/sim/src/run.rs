@@ -20,7 +20,6 @@ use crate::observation::{Detail, Goal, MemberView};
 use crate::observers::Listener;
 use crate::plan::Plan;
 use crate::world::clients::waiting;
-use crate::world::placement::PlacementTest;
 use crate::world::{self, KvWorkload, World, healing, interventions, quiescence};
 
 /// The extra time that the cluster gets to recover after the faults, as a multiple of the time to
@@ -143,8 +142,6 @@ enum Phase {
     Led,
     /// A membership change that was requested during a transfer of leadership has to complete.
     Changing,
-    /// Leadership has to move, or to stay, in the situations of a `PlacementTest`.
-    Placing,
     /// All members have to become idle.
     Resting,
     /// The run has ended.
@@ -190,7 +187,6 @@ pub struct Run {
     /// The follower that was asked to change its peer URL at the end of the run, and the number of
     /// membership changes that had completed before that request.
     moved: Option<(NodeId, u64)>,
-    placement: Option<PlacementTest>,
 }
 
 impl Run {
@@ -203,7 +199,6 @@ impl Run {
             time_limit: TimeLimit::default(),
             probes: Vec::new(),
             moved: None,
-            placement: None,
         }
     }
 
@@ -334,11 +329,6 @@ impl Run {
                 }
             }
             Phase::LastChange => self.heal_majority(),
-            Phase::Placing => match self.placement.as_mut().and_then(|it| it.step(&mut self.world))
-            {
-                Some(in_us) => self.look_us = self.now_us() + in_us,
-                None => self.go_on(),
-            },
             Phase::Over => {}
             _ => {
                 if self.is_reached() {
@@ -383,9 +373,7 @@ impl Run {
                 world.changes_made() != before || !world.history.configuration().is_member(id)
             }),
             Phase::Resting => quiescence::is_at_rest(world),
-            Phase::Before | Phase::Faults | Phase::LastChange | Phase::Placing | Phase::Over => {
-                true
-            }
+            Phase::Before | Phase::Faults | Phase::LastChange | Phase::Over => true,
         }
     }
 
@@ -439,11 +427,7 @@ impl Run {
                     self.world.workload.plan.cluster.replica.request_timeout_us.min(limit_us);
                 self.time_limit.last_deadline_us = self.now_us() + within_us;
             }
-            Phase::Changing => {
-                self.placement = PlacementTest::new(&mut self.world);
-                self.phase = Phase::Placing;
-            }
-            Phase::Placing => self.await_that(Phase::Resting, limit_us, machines),
+            Phase::Changing => self.await_that(Phase::Resting, limit_us, machines),
             Phase::Resting => {
                 quiescence::show_at_rest(&mut self.world);
                 self.phase = Phase::Over;

@@ -21,7 +21,6 @@ struct Row {
     failed: u64,
     /// The number of skipped runs, by reason.
     reasons: BTreeMap<&'static str, u64>,
-    is_exempt: bool,
 }
 
 /// A rule that has skipped more than a fifth of the runs that contain its subject.
@@ -36,11 +35,9 @@ pub struct Blind {
 }
 
 impl Table {
-    /// Creates an empty table for the named `rules`. The rules in `exempt` may skip any share of
-    /// the runs.
-    pub fn new(rules: impl IntoIterator<Item = &'static str>, exempt: &[&str]) -> Table {
-        let row = |rule| (rule, Row { is_exempt: exempt.contains(&rule), ..Row::default() });
-        Table { rows: rules.into_iter().map(row).collect() }
+    /// Creates an empty table for the named `rules`.
+    pub fn new(rules: impl IntoIterator<Item = &'static str>) -> Table {
+        Table { rows: rules.into_iter().map(|rule| (rule, Row::default())).collect() }
     }
 
     /// Adds the verdicts of one run. Panics if one of them is for an unknown rule.
@@ -57,8 +54,8 @@ impl Table {
 
     /// Returns the rules that have skipped too many runs. The batch fails if there is one.
     pub fn blind(&self) -> Vec<Blind> {
-        let limited = self.rows.iter().filter(|(_, row)| !row.is_exempt);
-        limited
+        self.rows
+            .iter()
             .map(|(rule, row)| Blind { rule, skipped: row.skipped(), runs: row.runs() })
             .filter(|it| it.runs >= MIN_RUNS && skips_too_many(it.skipped, it.runs))
             .collect()
@@ -91,8 +88,7 @@ impl Row {
         let reasons: Vec<String> =
             reasons.into_iter().map(|(reason, count)| format!("{reason} ({count})")).collect();
         let percent = (100 * self.skipped()).div_ceil(self.runs());
-        let exempt = if self.is_exempt { ", no limit" } else { "" };
-        format!("  {percent} %{exempt}: {}", reasons.join("; "))
+        format!("  {percent} %: {}", reasons.join("; "))
     }
 }
 
@@ -120,12 +116,12 @@ impl fmt::Display for Blind {
 mod tests {
     use super::*;
 
-    /// Returns a table in which the rules `exempt` and `limited` have these numbers of runs.
+    /// Returns a table in which the rule `limited` has these numbers of runs.
     fn table(passed: u64, skipped: u64) -> Table {
-        let mut table = Table::new(["absent", "exempt", "limited"], &["exempt"]);
+        let mut table = Table::new(["absent", "limited"]);
         for run in 0..passed + skipped {
             let verdict = if run < passed { Verdict::Passed } else { Verdict::Skipped("why") };
-            table.add(&Verdicts::from([("exempt", verdict), ("limited", verdict)]));
+            table.add(&Verdicts::from([("limited", verdict)]));
         }
         table
     }
@@ -145,14 +141,13 @@ mod tests {
     #[test]
     fn a_skipped_run_is_not_judged() {
         assert_eq!(table(1, 1).never_judged(), ["absent"]);
-        assert_eq!(table(0, 1).never_judged(), ["absent", "exempt", "limited"]);
+        assert_eq!(table(0, 1).never_judged(), ["absent", "limited"]);
     }
 
     #[test]
     fn the_table_has_a_row_for_every_rule() {
         let expected = "rule     passed  failed skipped\n\
                         absent        0       0       0\n\
-                        exempt        3       0       1  25 %, no limit: why (1)\n\
                         limited       3       0       1  25 %: why (1)";
         assert_eq!(table(3, 1).to_string(), expected);
     }

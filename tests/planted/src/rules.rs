@@ -10,7 +10,7 @@ use crate::tree::Simulator;
 const ASSERTION: &str = "assertion";
 
 /// Compares the rules that the simulator in `binary` lists with those that `faults` name. Fails if
-/// a rule has no fault and is not exempt, or if a fault names an unknown rule.
+/// a rule has no fault, or if a fault names an unknown rule.
 pub fn check(binary: &Path, simulator: Simulator, faults: &[Fault]) -> Result<(), String> {
     let mut command = Command::new(binary);
     command.args((simulator == Simulator::Core).then_some("sim")).arg("--rules");
@@ -19,15 +19,14 @@ pub fn check(binary: &Path, simulator: Simulator, faults: &[Fault]) -> Result<()
     if gaps.is_empty() { Ok(()) } else { Err(gaps.join("\n")) }
 }
 
-/// Describes the differences between `faults` and `listing`, which has one rule in each line,
-/// followed by the word `exempt` if the rule needs no fault.
+/// Describes the differences between `faults` and `listing`, which has one rule in each line.
 fn gaps(listing: &str, faults: &[Fault]) -> Vec<String> {
     let named: Vec<&str> = faults.iter().filter_map(|fault| fault.rule.as_deref()).collect();
     let unproven =
-        listing.lines().filter(|line| !line.ends_with(" exempt") && !named.contains(line));
+        listing.lines().filter(|line| !named.contains(line));
     let mut gaps: Vec<String> =
         unproven.map(|rule| format!("no planted fault names the rule {rule}")).collect();
-    let is_listed = |rule| listing.lines().any(|line| line.split(' ').next() == Some(rule));
+    let is_listed = |rule| listing.lines().any(|line| line == rule);
     let unknown = named.iter().filter(|&&rule| rule != ASSERTION && !is_listed(rule));
     gaps.extend(unknown.map(|rule| format!("a fault names the unknown rule {rule}")));
     gaps
@@ -42,7 +41,7 @@ mod tests {
         let faults = ["calm", "assertion", "gone"]
             .map(|rule| Fault { rule: Some(rule.to_owned()), ..Fault::default() });
         assert_eq!(
-            gaps("calm\nprogress\nleader-moves exempt\n", &faults),
+            gaps("calm\nprogress\n", &faults),
             ["no planted fault names the rule progress", "a fault names the unknown rule gone"]
         );
     }

@@ -5,15 +5,15 @@ use std::time::Duration;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use tenure_workload::Client;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::clients::open_watch;
-use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, TOKEN_REUSE, error_of, get, put};
+use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, error_of, get, put};
 use crate::faults::BLACK_HOLE;
 use crate::plan::Feature;
 use crate::rules::Rule;
-use crate::server::{Server, TOKEN_TTL};
+use crate::server::Server;
 
 /// The time in which a member must notice that it has no leader, and begin to drain.
 const DRAIN_TIME: Duration = Duration::from_secs(6);
@@ -46,8 +46,17 @@ async fn check_draining(
     for peer in cluster.servers.iter().filter(|it| it.index != victim.index) {
         impair_link(peer);
     }
-    let (end, other_end) = tokio::join!(timeout(limit, end), timeout(limit, other_end));
     let require = |holds, what: String| cluster.report.require(holds, Rule::ClientsLeave, || what);
+    // Frequent reads also keep the client's token alive, which it could not replace.
+    let reads = async {
+        for _ in 0..limit.as_secs() {
+            sleep(Duration::from_secs(1)).await;
+            let request = RangeRequest { serializable: true, ..get("cut-off") };
+            let read = client.with_timeout(client.kv().range(request)).await;
+            require(read.is_ok(), format!("a serializable read gets {read:?}"));
+        }
+    };
+    let (end, other_end, ()) = tokio::join!(timeout(limit, end), timeout(limit, other_end), reads);
     require(other_end.is_err(), format!("a watch in the quorum ends with {other_end:?}"));
     let error = end.ok().map(|status| status.as_ref().and_then(error_of));
     let drains = !cluster.uses(Feature::NoDraining) && !victim.is_plain.get();
@@ -57,14 +66,6 @@ async fn check_draining(
         format!("a watch at {} ends with {error:?}", victim.name()),
     );
 
-    // With an expired token, the read would need a login, and that needs a leader.
-    if !cluster.plan.has(Feature::Auth) || limit + TOKEN_REUSE <= TOKEN_TTL {
-        let request = RangeRequest { serializable: true, ..get("cut-off") };
-        let read = client.with_timeout(client.kv().range(request)).await;
-        require(read.is_ok(), format!("a serializable read gets {read:?}"));
-    } else {
-        cluster.report.skip(Rule::ClientsLeave, "the token may have expired");
-    }
     let written = client.with_timeout(client.kv().put(put("cut-off", ""))).await;
     let is_refused = written.as_ref().err().and_then(error_of) == Some(ApiError::NoLeader);
     require(is_refused == drains, format!("a put gets {written:?}"));

@@ -15,7 +15,7 @@ use crate::rules::Rule;
 use crate::server::{CLIENT_PORT, url};
 
 pub(super) const TTL: Duration = Duration::from_secs(5);
-/// The longest time by which a leader delays its timers (ADR 62).
+/// The longest time by which a leader delays its timers.
 const MAX_TIMER_GRACE: Duration = Duration::from_secs(30);
 /// The time for which the outcomes of requests are counted.
 const MEASURED_TIME: Duration = Duration::from_secs(16);

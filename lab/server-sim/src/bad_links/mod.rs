@@ -17,7 +17,7 @@ use self::load::{Load, Results, TTL};
 use crate::clients::scrape;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
 use crate::coverage::Event;
-use crate::faults::placement::{end_slowdowns, set_own_priority};
+use crate::faults::placement::{IMPEDED, end_slowdowns, impeded_transfers, set_own_priority};
 use crate::faults::{self, BLACK_HOLE, bandwidth, limit_uplinks};
 use crate::plan::BadLinks;
 use crate::rules::Rule;
@@ -34,9 +34,6 @@ const PLACEMENT_TIME: Duration = Duration::from_secs(5);
 const BACKLOG_TIME: Duration = Duration::from_secs(10);
 /// The time in which messages return to a repaired link, even after repeated failures (ADR 58).
 const DIRECT_LINK_TIME: Duration = Duration::from_secs(90);
-/// The reason why a trial cannot be compared with its control, in which that happens at other
-/// times.
-const IMPEDED: &str = "lost values or a failing backup have moved leadership";
 
 /// A fault of the links and its load, with all their random choices.
 struct Trial<'a> {
@@ -119,13 +116,16 @@ impl Trial<'_> {
     /// The servers whose uplinks cannot carry the load.
     fn thin_servers(&self) -> &[Rc<Server>] {
         match self.kind {
-            BadLinks::ThinFavourite => &self.followers[..1],
+            BadLinks::ThinFavourite | BadLinks::ThinAfterTransfer => &self.followers[..1],
             BadLinks::ThinNeighbours => &self.followers,
             _ => &[],
         }
     }
 
     async fn time_thin_leadership(&self, total: &mut Duration) -> ! {
+        if self.kind == BadLinks::ThinAfterTransfer {
+            sleep(PLACEMENT_TIME).await;
+        }
         let mut clients = Vec::new();
         for server in self.thin_servers() {
             clients.extend(self.cluster.dialer.root(server.index, TIMEOUT).await);
@@ -176,7 +176,8 @@ impl Trial<'_> {
                 warm_up: PLACEMENT_TIME,
                 ..usual
             },
-            BadLinks::ThinFavourite | BadLinks::ThinNeighbours => {
+            BadLinks::ThinFavourite | BadLinks::ThinNeighbours => usual,
+            BadLinks::ThinAfterTransfer => {
                 Load { warm_up: PLACEMENT_TIME + RECOVERY_TIME + BACKLOG_TIME, ..usual }
             }
             BadLinks::LargePut => {
@@ -220,6 +221,11 @@ impl Trial<'_> {
             BadLinks::ThinFavourite => {
                 limit(self.thin_servers(), thin_bytes_per_s);
                 set_priority(cluster, &followers[0], 10).await;
+            }
+            BadLinks::ThinAfterTransfer => {
+                set_priority(cluster, &followers[0], 10).await;
+                sleep(PLACEMENT_TIME).await;
+                limit(self.thin_servers(), thin_bytes_per_s);
             }
             BadLinks::ThinNeighbours => {
                 limit(self.thin_servers(), thin_bytes_per_s);
@@ -285,17 +291,6 @@ async fn await_direct_links(cluster: &Cluster) {
         }
     };
     cluster.report.within(DIRECT_LINK_TIME, Rule::ServiceResumes, "direct links", all_direct).await;
-}
-
-/// Returns the number of transfers that each server has started because of an impediment.
-async fn impeded_transfers(cluster: &Cluster) -> Vec<u64> {
-    let mut counts = Vec::new();
-    for server in &cluster.servers {
-        let metrics = scrape(cluster, server.index).await.unwrap_or_default();
-        let impeded = metrics.iter().find(|(name, _)| name.contains(r#"cause="impeded""#));
-        counts.push(impeded.map_or(0, |(_, &count)| count as u64));
-    }
-    counts
 }
 
 async fn restart_all(cluster: &Cluster, is_plain: bool) {

@@ -7,10 +7,11 @@ use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::{MemberUpdateRequest, StatusResponse};
 use tenure_api::priority::SET_PRIORITY;
 use tenure_workload::Client;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::Request;
 
 use super::leader;
+use crate::clients::scrape;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of, put};
 
 use crate::rules::Rule;
@@ -20,12 +21,16 @@ use crate::server::Server;
 /// time in which measurements from earlier faults are replaced.
 const PLACEMENT_BOUND: Duration = Duration::from_secs(12);
 
+/// The reason why a check of who leads, or a comparison with a control, cannot be judged.
+pub(crate) const IMPEDED: &str = "lost values or a failing backup have moved leadership";
+
 /// Slows a member down, usually the leader, and may change a priority. Returns after a random time,
 /// so that the following faults hit before, during or after the transfer.
 pub(super) async fn disturb(cluster: &Cluster) {
     let mut random = cluster.split_random();
     let leader = if random.percent(70) { leader(cluster).await } else { None };
-    slow_down(cluster, leader.as_ref().unwrap_or(&cluster.servers[cluster.any_member()]));
+    let server = leader.unwrap_or_else(|| cluster.servers[cluster.any_member()].clone());
+    random.pick(&Slowdown::ALL).impose(&server);
     if random.percent(60)
         && let Some(client) = cluster.dialer.root(cluster.any_member(), TIMEOUT).await
     {
@@ -39,22 +44,21 @@ pub(crate) fn end_slowdowns(cluster: &Cluster) {
     for server in &cluster.servers {
         server.machine.set_link_delay(Duration::ZERO);
         server.machine.set_disk_delay(Duration::ZERO);
+        server.machine.set_cpu_throttle(Duration::ZERO, Duration::ZERO);
     }
 }
 
-/// Checks that a healed cluster moves its leadership to the member with the highest priority, and
-/// away from it when it becomes slow, but not after an operator has moved it back.
+/// Checks that a healed cluster moves its leadership to the member with the highest priority, keeps
+/// it there while all members are slow, and moves it away when only that member is slow, but not
+/// after an operator has moved it back.
 pub(crate) async fn check(cluster: &Cluster) {
-    if cluster.plan.features.iter().any(|feature| feature.hides_placement()) {
-        for rule in Rule::PLACEMENT {
-            cluster.report.skip(rule, "a backup or damaged values move leadership too");
-        }
-        return;
-    }
+    // A leader that cannot reach the bucket gives way too.
+    let _turn = cluster.bucket_turn.lock().await;
     // Connections that the faults have harmed may still break, and cause an ordinary election.
     sleep(PLACEMENT_BOUND).await;
     cluster.settle().await;
     let report = &cluster.report;
+    let judge = Judge { cluster, impeded_before: impeded_transfers(cluster).await };
     let favourite = &cluster.servers[cluster.any_member()];
     let prefer = async |_| {
         let client = cluster.dialer.root(favourite.index, TIMEOUT).await?;
@@ -63,33 +67,108 @@ pub(crate) async fn check(cluster: &Cluster) {
     let id = report
         .within(LIVENESS_BOUND, Rule::ServiceResumes, "a priority is set", cluster.retry(prefer))
         .await;
-    let moved = write_until(cluster, |leader| leader == id);
-    report.within(PLACEMENT_BOUND, Rule::LeaderMoves, "the highest priority leads", moved).await;
+    judge.moves("the highest priority leads", |leader| leader == id).await;
 
-    slow_down(cluster, favourite);
-    let moved = write_until(cluster, |leader| leader != id);
-    report.within(PLACEMENT_BOUND, Rule::LeaderMoves, "a slow leader is replaced", moved).await;
+    // Members notice a change one after the other, but a transfer needs a lasting difference.
+    let slowdown = cluster.split_random().pick(&Slowdown::ALL);
+    cluster.servers.iter().for_each(|server| slowdown.impose(server));
+    judge.stays("all members are slow").await;
+
+    end_slowdowns(cluster);
+    slowdown.impose(favourite);
+    judge.moves("a slow leader is replaced", |leader| leader != id).await;
 
     let move_back = cluster.retry(async |client: Client| client.move_leader(id).await.ok());
     report.within(LIVENESS_BOUND, Rule::ServiceResumes, "move-leader succeeds", move_back).await;
     sleep(RETRY_DELAY).await;
-    let before = status(cluster).await.raft_term;
-    sleep(PLACEMENT_BOUND / 2).await;
-    let after = status(cluster).await.raft_term;
-    report.require(after == before, Rule::LeaderStays, || {
-        format!("{} was chosen in term {before}, and now it is term {after}", favourite.name())
-    });
+    judge.stays("an operator has chosen the leader").await;
     end_slowdowns(cluster);
 }
 
-fn slow_down(cluster: &Cluster, server: &Server) {
-    if cluster.percent(50) {
-        tracing::info!("fault: the links of {} are slow", server.name());
-        server.machine.set_link_delay(Duration::from_millis(30));
-    } else {
-        tracing::info!("fault: the disk of {} is slow", server.name());
-        server.machine.set_disk_delay(Duration::from_millis(100));
+/// The checks of who leads, while clients write.
+struct Judge<'a> {
+    cluster: &'a Cluster,
+    impeded_before: Vec<u64>,
+}
+
+impl Judge<'_> {
+    async fn moves(&self, what: &str, is_wanted: impl Fn(u64) -> bool) {
+        let has_moved = timeout(PLACEMENT_BOUND, self.write_until(is_wanted)).await.is_ok();
+        self.require(has_moved, Rule::LeaderMoves, format!("not in {PLACEMENT_BOUND:?}: {what}"))
+            .await;
     }
+
+    async fn stays(&self, what: &str) {
+        let before = status(self.cluster).await.raft_term;
+        let _ = timeout(PLACEMENT_BOUND / 2, self.write_until(|_| false)).await;
+        let after = status(self.cluster).await.raft_term;
+        let what = format!("{what}, and term {after} follows term {before}");
+        self.require(after == before, Rule::LeaderStays, what).await;
+    }
+
+    async fn require(&self, holds: bool, rule: Rule, what: String) {
+        let is_excused = !holds && impeded_transfers(self.cluster).await != self.impeded_before;
+        self.cluster.report.require_unless(is_excused.then_some(IMPEDED), holds, rule, || what);
+    }
+
+    /// Writes until a member knows a leader whose id `is_wanted`. No write may fail because of a
+    /// transfer, although each requires a leader.
+    async fn write_until(&self, is_wanted: impl Fn(u64) -> bool) {
+        loop {
+            let client = self.cluster.connect().await;
+            let mut request = Request::new(put("placement", ""));
+            request.metadata_mut().insert("hasleader", "true".parse().expect("ASCII"));
+            let result = client.with_timeout(client.kv().put(request)).await;
+            let error = result.as_ref().err().and_then(error_of);
+            let has_failed = matches!(error, Some(ApiError::NoLeader | ApiError::LeaderChanged));
+            if result.is_ok() || has_failed {
+                self.require(!has_failed, Rule::TransferFailsNothing, format!("{error:?}")).await;
+            } else {
+                let reason = "a write has failed with another error";
+                self.cluster.report.skip(Rule::TransferFailsNothing, reason);
+            }
+            // After a write, the member knows the current leader.
+            if result.is_ok()
+                && client.status().await.is_ok_and(|it| it.leader != 0 && is_wanted(it.leader))
+            {
+                return;
+            }
+            self.cluster.pause(200).await;
+        }
+    }
+}
+
+/// A way in which a member is clearly slower than its peers, and far from failing.
+#[derive(Clone, Copy, Debug)]
+enum Slowdown {
+    Links,
+    Disk,
+    Cpu,
+}
+
+impl Slowdown {
+    const ALL: [Slowdown; 3] = [Slowdown::Links, Slowdown::Disk, Slowdown::Cpu];
+
+    fn impose(self, server: &Server) {
+        tracing::info!("fault: {} is slow: {self:?}", server.name());
+        let milliseconds = Duration::from_millis;
+        match self {
+            Slowdown::Links => server.machine.set_link_delay(milliseconds(30)),
+            Slowdown::Disk => server.machine.set_disk_delay(milliseconds(100)),
+            Slowdown::Cpu => server.machine.set_cpu_throttle(milliseconds(60), milliseconds(80)),
+        }
+    }
+}
+
+/// Returns the number of transfers that each server has started because of an impediment.
+pub(crate) async fn impeded_transfers(cluster: &Cluster) -> Vec<u64> {
+    let mut counts = Vec::new();
+    for server in &cluster.servers {
+        let metrics = scrape(cluster, server.index).await.unwrap_or_default();
+        let impeded = metrics.iter().find(|(name, _)| name.contains(r#"cause="impeded""#));
+        counts.push(impeded.map_or(0, |(_, &count)| count as u64));
+    }
+    counts
 }
 
 /// Sets the priority of the member that `client` is connected to, and returns the member's id.
@@ -104,33 +183,4 @@ pub(crate) async fn set_own_priority(client: &Client, priority: u32) -> Option<u
 
 async fn status(cluster: &Cluster) -> StatusResponse {
     cluster.retry(async |client: Client| client.status().await.ok()).await
-}
-
-/// Writes until a member knows a leader whose id `is_wanted`. No write may fail because of the
-/// transfer, although each requires a leader.
-async fn write_until(cluster: &Cluster, is_wanted: impl Fn(u64) -> bool) {
-    loop {
-        let client = cluster.connect().await;
-        let mut request = Request::new(put("placement", ""));
-        request.metadata_mut().insert("hasleader", "true".parse().expect("ASCII"));
-        let result = client.with_timeout(client.kv().put(request)).await;
-        let error = result.as_ref().err().and_then(error_of);
-        let has_failed = matches!(error, Some(ApiError::NoLeader | ApiError::LeaderChanged));
-        if result.is_ok() || has_failed {
-            cluster
-                .report
-                .require(!has_failed, Rule::TransferFailsNothing, || format!("{error:?}"));
-        } else {
-            cluster
-                .report
-                .skip(Rule::TransferFailsNothing, "a write has failed with another error");
-        }
-        // After a write, the member knows the current leader.
-        if result.is_ok()
-            && client.status().await.is_ok_and(|it| it.leader != 0 && is_wanted(it.leader))
-        {
-            return;
-        }
-        cluster.pause(100).await;
-    }
 }

@@ -64,7 +64,6 @@ checkers! {
     read_replicas: cluster::read_replicas::ReadReplicas,
     stickiness: raft::stickiness::Stickiness,
     transfers: raft::transfers::Transfers,
-    placement: cluster::placement::TransferRate,
     causality: raft::causality::Causality,
     reads: raft::reads::Reads,
     permissions: kv::permissions::Permissions,

@@ -194,10 +194,6 @@ pub enum Goal {
     Change,
     /// All leases that are not renewed have expired, and all watchers are up to date.
     NobodyWaits,
-    /// Leadership moves away from a slow member, and to the member with the highest priority.
-    LeaderMoves,
-    /// Leadership stays if no other member is better, or an operator has chosen the leader.
-    LeaderStays,
 }
 
 /// The levels of detail of a trace.

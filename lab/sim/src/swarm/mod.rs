@@ -68,7 +68,6 @@ impl Plan {
             has_tenant_admin: random.chance(CERTAIN_PPM / 4),
             max_inline_keys: random.pick(&[0, 1, 256]),
             has_value_files: random.chance(400_000),
-            tests_placement: true,
             cluster,
             rules_off: Vec::new(),
         };

@@ -54,7 +54,6 @@ impl Plan {
         plan.has_znode_quotas = false;
         plan.has_tenant_admin = false;
         plan.has_value_files = false;
-        plan.tests_placement = false;
         plan.cluster.max_batching_us = 0;
         plan.cluster.mean_apply_us = 1_000;
         plan.cluster.log.segment_bytes = 64 << 10;

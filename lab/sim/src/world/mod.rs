@@ -6,7 +6,6 @@ mod event;
 mod front_end;
 pub(crate) mod healing;
 pub(crate) mod interventions;
-pub(crate) mod placement;
 pub(crate) mod quiescence;
 
 use bytes::Bytes;

@@ -10,7 +10,6 @@ mod forks;
 mod interventions;
 mod members;
 mod persistence;
-mod placement;
 mod regressions;
 mod search;
 mod seeds;

@@ -13,7 +13,6 @@ fn changing(marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Report> {
         let mut plan = Plan::from_seed(seed);
         (plan.cluster.members, plan.cluster.spares) = (3, 2);
         plan.faults_us = 8_000_000;
-        plan.tests_placement = false;
         // Damaged values need all members to stay.
         plan.cluster.faults.bad_sectors_ppm = 0;
         let timeout_us = plan.cluster.replica.raft.election_timeout_us;

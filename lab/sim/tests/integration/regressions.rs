@@ -96,32 +96,6 @@ fn a_run_ends_although_periodic_messages_keep_the_network_busy() {
     assert_eq!(report.verdicts["change-completes"], Verdict::Passed);
 }
 
-/// Such a relay once lost nine of ten messages, so that a leader rightly stepped down where the
-/// test of leader placement expects it to stay.
-#[test]
-fn a_relay_that_is_short_of_cpu_time_loses_no_message() {
-    search("such a relay", |seed| {
-        let mut plan = plain(seed);
-        plan.clients.count = 0;
-        plan.tests_placement = true;
-        let mut slow_members = BTreeSet::new();
-        let (_, relayed) = count(plan, move |_, observation| match observation {
-            Observation::Fault { member, fault: Fault::Slowed(how) } => {
-                slow_members.retain(|slow| slow != member);
-                slow_members.extend((*how == Some(Slowdown::Cpu)).then_some(*member));
-                false
-            }
-            Observation::Lost { .. } => {
-                assert!(slow_members.is_empty(), "{observation}");
-                false
-            }
-            Observation::Departed { relay: Some(relay), .. } => slow_members.contains(relay),
-            _ => false,
-        });
-        relayed > 0
-    });
-}
-
 /// The message budget of a run without faults once had a term for each kind of periodic message.
 #[test]
 fn more_periodic_messages_do_not_exceed_the_budget_of_a_calm_run() {

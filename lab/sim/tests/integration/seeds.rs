@@ -7,11 +7,10 @@ use crate::search::{finish, reach, search, seeds};
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Limits the time for which a run injects faults to `seconds`, and leaves out its test of leader
-/// placement.
+/// Limits the time for which a run injects faults to `seconds`.
 fn shortened(plan: Plan, seconds: u64) -> Plan {
     let faults_us = plan.faults_us.min(seconds * SECOND_US);
-    Plan { faults_us, tests_placement: false, ..plan }
+    Plan { faults_us, ..plan }
 }
 
 /// Reaches `marks` in the plans of the swarm, after `change` has made their faults more frequent. A

@@ -1,4 +1,4 @@
-//! Adapts the bytes of writes in flight to the links between the members (ADR 62).
+//! Adapts the bytes of writes in flight to the links between the members.
 //!
 //! Lease renewals and sessions' pings are entries, and wait behind all admitted writes. A limit in
 //! bytes that suits a fast link is a queue of a minute on a slow one. So the limit follows the time

@@ -41,8 +41,6 @@ fn rule_of(goal: Goal) -> Rule {
         Goal::Convergence => Rule::Convergence,
         Goal::Change => Rule::ChangeCompletes,
         Goal::NobodyWaits => Rule::WaitingEnds,
-        Goal::LeaderMoves => Rule::LeaderMoves,
-        Goal::LeaderStays => Rule::LeaderStays,
     }
 }
 

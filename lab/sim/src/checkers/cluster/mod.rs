@@ -6,7 +6,6 @@ pub(super) mod change_provenance;
 pub(super) mod change_responses;
 pub(super) mod convergence;
 pub(super) mod membership;
-pub(super) mod placement;
 pub(super) mod read_replicas;
 pub(super) mod recovery;
 pub(super) mod resources;
