@@ -70,6 +70,7 @@ def test_an_exception_covers_only_a_loss_in_its_cell():
     assert mark(excepted, worse) == "exception"
     assert mark("3/bandwidth/mild/all/lasting", worse) == "worse"
     assert mark(excepted, compare([figures()], [figures()])) == "level"
+    assert mark(excepted, compare([figures(writes_percent=50)], [figures()])) == "worse"
     assert mark(excepted, None) == "failed"
 
 

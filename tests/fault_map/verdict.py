@@ -7,12 +7,15 @@ The first part of a name is the group of clients.
 import fnmatch
 from dataclasses import dataclass
 
-# The cells in which Tenure may be worse, each with the guarantee that etcd does not give.
+# The cells in which Tenure may lose more sessions, each with the reason. etcd renews leases in its
+# leader's memory, and Tenure acknowledges a renewal only when it is in the log of a quorum.
 EXCEPTIONS = {
-    "3/bandwidth/mild/all/lasting/large-put": (
-        "a renewal is acknowledged only when it is in the log, where it waits behind the large put"
-    ),
+    "3/bandwidth/mild/all/lasting/large-put": "renewals wait behind one put for 8 s",
+    "3/bandwidth/severe/all/lasting": "renewals wait behind entries that TCP has to send again",
+    "3/disk/extreme/all/lasting": "renewals wait for two syncs, which is half of their TTL",
 }
+# The figures that an exception covers. A wait for a lock ends with its session.
+EXCEPTED_FIGURES = ("lost_sessions", "ended_waits")
 
 # The largest difference in each figure that does not count.
 TOLERANCES = {
@@ -85,7 +88,8 @@ def mark(cell_name, comparison):
     """Returns the verdict, or "exception", or "failed" for a cell without a comparison."""
     if comparison is None:
         return "failed"
-    is_excepted = comparison.verdict == "worse" and exception_for(cell_name)
+    is_covered = all(loss.figure.endswith(EXCEPTED_FIGURES) for loss in comparison.losses)
+    is_excepted = comparison.verdict == "worse" and is_covered and exception_for(cell_name)
     return "exception" if is_excepted else comparison.verdict
 
 

@@ -108,8 +108,8 @@ kinds! {
         EarlyCommit,
         /// Members without a leader keep their clients, as with `--drain-without-leader=false`.
         NoDraining,
-        /// Unfit members also end streams, as with `--drain-without-leader=all`, unless the plan has
-        /// `NoDraining`.
+        /// Unfit members also end streams, as with `--drain-without-leader=all`, unless the plan
+        /// has `NoDraining`.
         DrainedStreams,
         /// The members check their memory and files for corruption, as with `--corrupt-check-time`.
         /// Otherwise only a read or the rare default scrub notices a damaged value.

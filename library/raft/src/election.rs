@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::quorum::{VoteResult, vote_result};
 use crate::read::leader_reads::LeaderReads;
 use crate::replication::progress::Progress;
-use crate::role::{Campaign, Follower, Leader, LeaderDisk, Role};
+use crate::role::{Campaign, Follower, Leader, LeaderDisk, OwnVote, Role};
 use crate::{
     EntryId, Envelope, Event, Index, Message, Node, NodeId, Payload, StepDownReason, Term, Time,
     VoteRefusal,
@@ -123,7 +123,7 @@ impl Node {
     fn pre_campaign(&mut self) {
         self.fail_reads();
         let proposed_term = self.next_term();
-        let write_us = self.vote_write_us();
+        let own_vote = self.own_vote();
         let (failed, late_votes) = match &mut self.role {
             Role::Candidate(it) => (it.failed + 1, std::mem::take(&mut it.votes)),
             Role::PreCandidate(it) => (it.failed, std::mem::take(&mut it.late_votes)),
@@ -136,7 +136,7 @@ impl Node {
             began: self.now,
             timeout_us,
             deadline: self.now.after(timeout_us),
-            write_us,
+            own_vote,
             failed,
         });
         self.event(Event::BecamePreCandidate { proposed_term });
@@ -164,7 +164,7 @@ impl Node {
             began: self.now,
             timeout_us,
             deadline: Time::NEVER,
-            write_us: 0,
+            own_vote: OwnVote::default(),
             failed,
         });
         self.event(Event::BecameCandidate { term });
@@ -172,11 +172,10 @@ impl Node {
         self.ask_voters(&Message::RequestVote { last, leadership_transfer });
     }
 
-    /// The time that this server's latest candidacy took to write its vote, in microseconds.
-    fn vote_write_us(&self) -> u64 {
+    fn own_vote(&self) -> OwnVote {
         match &self.role {
-            Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.write_us,
-            Role::Follower(_) | Role::Leader(_) => 0,
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.own_vote,
+            Role::Follower(_) | Role::Leader(_) => OwnVote::default(),
         }
     }
 
@@ -206,12 +205,13 @@ impl Node {
             && self.outbox.is_hard_state_durable()
             && campaign.votes.insert(self.id, true).is_none()
         {
-            campaign.write_us = self.now.since_us(campaign.began);
+            let write_us = self.now.since_us(campaign.began);
+            campaign.own_vote = OwnVote { write_us, durable_at: self.now };
             // The other votes take up to two such writes. The limit keeps one long stall from
             // prolonging the wait as much, and grows so that it yields to disks that stay slow.
             let growth = 2_u64.saturating_pow(campaign.failed.saturating_add(1));
             let limit_us = self.options.disk_stall_timeout_us.saturating_mul(growth);
-            let disks_us = campaign.write_us.saturating_mul(2).min(limit_us);
+            let disks_us = write_us.saturating_mul(2).min(limit_us);
             let is_refused = campaign.votes.values().any(|&granted| !granted);
             if !is_refused || campaign.failed >= MAX_EARLY_RETRIES {
                 campaign.deadline = self.now.after(campaign.timeout_us).after(disks_us);
@@ -261,7 +261,12 @@ impl Node {
         let others = self.configuration().members().filter(|&id| id != self.id);
         let progress = others.map(|id| (id, Progress::new(self.now, next_index))).collect();
         let uncommitted_bytes = self.log.bytes_between(self.log.commit_index.next(), last.index);
+        // On links whose round trip exceeds the election timeout, every new leader would otherwise
+        // step down before its first heartbeat is answered.
+        let OwnVote { write_us, durable_at } = self.own_vote();
+        let round_trip_us = self.now.since_us(durable_at).min(self.options.election_timeout_us);
         self.role = Role::Leader(Leader {
+            first_responses_at: self.now.after(round_trip_us),
             progress,
             heartbeat_deadline: self.now.after(self.options.heartbeat_interval_us),
             quorum_until: self.now,
@@ -271,7 +276,7 @@ impl Node {
             uncommitted_bytes,
             reads: LeaderReads::default(),
             transfer: None,
-            disk: LeaderDisk::new(self.vote_write_us()),
+            disk: LeaderDisk::new(write_us),
         });
         self.clock.start(self.now, self.current_term(), last.term, self.log.last_time());
         self.event(Event::BecameLeader { term: self.current_term(), last });
@@ -508,6 +513,6 @@ impl Node {
             leader.reached_by_quorum(self.configuration(), self.id, self.now, |follower| {
                 follower.last_heard
             });
-        heard_at.after(self.options.election_timeout_us)
+        heard_at.max(leader.first_responses_at).after(self.options.election_timeout_us)
     }
 }

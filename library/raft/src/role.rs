@@ -103,16 +103,24 @@ pub(crate) struct EarlyRead {
 pub(crate) struct Campaign {
     /// The responses so far: for each server, whether it granted its vote.
     pub(crate) votes: BTreeMap<NodeId, bool>,
-    /// The votes for the current term, if this is the pre-vote after a candidacy that has timed out.
+    /// The votes for the current term, in the pre-vote after a candidacy that has timed out.
     pub(crate) late_votes: BTreeMap<NodeId, bool>,
     pub(crate) began: Time,
-    /// The time that the latest candidacy took to write its own vote, in microseconds.
-    pub(crate) write_us: u64,
+    pub(crate) own_vote: OwnVote,
     /// The time to wait for the responses, in microseconds.
     pub(crate) timeout_us: u64,
     pub(crate) deadline: Time,
     /// The number of consecutive failed candidacies, for the backoff.
     pub(crate) failed: u32,
+}
+
+/// The write of a server's vote for itself in its latest candidacy.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+pub(crate) struct OwnVote {
+    /// The duration of the write, in microseconds.
+    pub(crate) write_us: u64,
+    /// The time at which the write completed, and the vote requests were sent.
+    pub(crate) durable_at: Time,
 }
 
 /// The state that only a leader has.
@@ -124,6 +132,8 @@ pub(crate) struct Leader {
     /// The time until which the leader can skip its CheckQuorum test, because a quorum has
     /// responded recently enough. A new configuration resets it to the current time.
     pub(crate) quorum_until: Time,
+    /// The time before which the leader expects no responses, because the votes took that long.
+    pub(crate) first_responses_at: Time,
     /// The index of the no-op entry that began the term: reads wait until it is committed.
     pub(crate) first_index_of_term: Index,
     /// The highest index that followers have been allowed to [commit early](crate::early_commit).

@@ -169,7 +169,7 @@ impl Running {
             publish_lost_count,
             compaction_hashes.clone(),
             pool.clone(),
-            DelayReporter::new(write_window.clone()),
+            DelayReporter::new(write_window.clone(), writes.0.clone()),
             write_rates.clone(),
             no_space.warnings.clone(),
         );

@@ -1,4 +1,4 @@
-//! What the clients have seen in a run, and the rule by which two sets of runs are compared.
+//! The clients' figures of a run, and the rule by which two sets of runs are compared.
 //!
 //! Single runs are erratic where a fault is near a timeout. So one side loses only if, by some
 //! measure, its best run is worse than the other side's worst.
@@ -27,7 +27,7 @@ const MEASURES: [Measure; 7] = [
     Measure { name: "overlap", harm: |it| it.overlap.as_millis() as usize, tolerance: 1000 },
 ];
 
-/// What one group of clients has seen in a run.
+/// The figures of one group of clients in a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupFigures {
     /// The share of the puts that have succeeded in time.
@@ -55,7 +55,7 @@ pub struct Figures {
     pub term: u64,
 }
 
-/// How clients fare with the defaults, compared with the control.
+/// The comparison of the defaults with the control.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// The defaults win by some measure, and lose by none.

@@ -5,15 +5,13 @@
 //! options that must not be drawn.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use tenure_replica::{Failure, MemberChange, PeerMessage};
 use tenure_sim::{
-    Activity, Fault, FaultPlan, Intervention, Mark, MemberView, Observation, Plan, Report,
-    Response, Run, Verdict, Weights, machine_of,
+    Activity, FaultPlan, Intervention, Mark, MemberView, Observation, Plan, Report, Response, Run,
+    Verdict, Weights, machine_of,
 };
-use tenure_sim_cluster::Slowdown;
 
 use crate::search::{finish, search};
 

@@ -1,4 +1,4 @@
-//! Disks that are slow, and not stalled: the cluster is then slow too, but keeps a leader.
+//! Disks and links that are slow: the cluster is then slow too, but keeps a leader.
 
 use tenure_raft::{Options, Time};
 
@@ -58,4 +58,15 @@ fn the_cluster_clock_stops_while_nothing_is_committed() {
     assert!((20..=21).contains(&(seconds(&cluster) - before)));
     cluster.run_for_ms(10_000);
     assert!((29..=31).contains(&(seconds(&cluster) - before)));
+}
+
+#[test]
+fn a_leader_lasts_if_a_round_trip_takes_longer_than_the_election_timeout() {
+    let mut cluster = cluster(3, 1, (1_000, 1_000));
+    cluster.world.delay_us = (550_000, 550_000);
+    await_leader_within(&mut cluster, 60_000_000);
+    cluster.run_for_ms(5_000);
+    let term = cluster.highest_term();
+    cluster.run_for_ms(20_000);
+    assert_eq!((cluster.leaders().len(), cluster.highest_term()), (1, term));
 }

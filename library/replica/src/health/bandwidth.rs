@@ -78,8 +78,8 @@ impl BandwidthTest {
         now > self.deadline().after(PERIOD_US)
     }
 
-    /// Whether the links from `own` to a quorum, or to all receivers, have carried the test in time.
-    /// `None` while that is open.
+    /// Whether the links from `own` to a quorum, or to all receivers, have carried the test in
+    /// time. `None` while that is open.
     pub(crate) fn result(
         &self,
         now: Time,

@@ -183,6 +183,11 @@ impl Monitor {
 
     // ---- Estimates ------------------------------------------------------------------------------
 
+    /// The time for which the log write in flight has been running, in microseconds.
+    pub(crate) fn running_write_us(&self, now: Time) -> u64 {
+        self.write_began.map_or(0, |began| now.since_us(began))
+    }
+
     pub(crate) fn report_of(&self, peer: NodeId) -> Option<&LatencyReport> {
         self.links.get(&peer).map(|link| &link.report)
     }
@@ -206,8 +211,13 @@ impl Monitor {
             if id == own {
                 return Some(0);
             }
-            let Link { shortest_us, report, .. } = self.links.get(&id)?;
-            Some((*shortest_us)? + u64::from(report.disk_us) + u64::from(report.scheduling_us))
+            let Link { round_trips, shortest_us, report, .. } = self.links.get(&id)?;
+            // A path can become longer. Probes do not wait behind entries in a socket, but they do
+            // in a router, so only a limited increase is taken for distance.
+            let shortest_us = (*shortest_us)?;
+            let longest_us = shortest_us + self.election_timeout_us;
+            let round_trip_us = u64::from(round_trips.latest()).clamp(shortest_us, longest_us);
+            Some(round_trip_us + u64::from(report.disk_us) + u64::from(report.scheduling_us))
         };
         let quorum_us = quorum_value(configuration, Quorum::Commit, |id| us_of(id).map(Reverse));
         2 * (own_us + quorum_us.map(|it| it.0).max(leader.and_then(us_of)).unwrap_or(0))

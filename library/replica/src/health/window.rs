@@ -25,6 +25,11 @@ impl Window {
         deviation_us
     }
 
+    /// The smaller of the two latest samples, which follows a lasting change soonest.
+    pub(crate) fn latest(&self) -> u32 {
+        self.samples[0].min(self.samples[1])
+    }
+
     /// The lower quartile. Missing samples count as zero, so a high value needs many samples.
     pub(crate) fn low(&self) -> u32 {
         self.nth_largest(SAMPLES * 3 / 4)

@@ -30,8 +30,8 @@ pub struct OwnData<'a> {
     pub is_leaving: bool,
     /// Whether the member's cluster has removed the member that has forced the peer's history.
     pub has_removed_survivor: bool,
-    /// Whether the peer is no member of this member's cluster, and that cluster has recently had a
-    /// leader.
+    /// Whether this member's cluster has recently had a leader, and the peer is neither one of its
+    /// members nor was dialed at the address of one.
     pub serves_without_peer: bool,
 }
 
@@ -230,14 +230,16 @@ impl IdentityFault {
 /// that the member would send to that peer now, and `peer` is the hello that it has received.
 pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     match compare(own, data, peer) {
-        Verdict::Stop(_) if is_stranger(own, data, peer) => Verdict::Refuse(Mismatch::History),
+        Verdict::Stop(IdentityFault::Removed(_)) if lacks_standing(own, data, peer) => {
+            Verdict::Refuse(Mismatch::History)
+        }
         verdict => verdict,
     }
 }
 
-/// Whether `peer` has another history, and no standing to stop this member. It may belong to a
-/// recovery drill on a copy of the cluster's data, which looks like a real recovery.
-fn is_stranger(own: &Hello, data: OwnData<'_>, peer: &Hello) -> bool {
+/// Whether `peer` has another history, and no standing to declare this member removed. It may
+/// belong to a recovery drill on a copy of the cluster's data, which looks like a real recovery.
+fn lacks_standing(own: &Hello, data: OwnData<'_>, peer: &Hello) -> bool {
     let has_other_history =
         matches!(own.history.compare(&peer.history), Relation::ReplacedBy | Relation::Unrelated);
     // If this member had been forced, it would have the new history. So its copy was.

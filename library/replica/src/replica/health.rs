@@ -248,8 +248,8 @@ impl Health {
         LatencyReport { idle_us: self.idle_us(shared), write_us, carries_load, ..self.parts() }
     }
 
-    /// The time from a write's arrival until it is applied here, in microseconds: that of the latest
-    /// write, or the age of one that still waits. Time under an earlier leader does not count.
+    /// The time from a write's arrival until it is applied here, in microseconds: that of the
+    /// latest write, or the age of one that waits. Time under an earlier leader does not count.
     fn write_us<M: StateMachine>(&self, shared: &Shared<M>, writes: WriteTimes) -> Option<u64> {
         let Shared { now, options, .. } = shared;
         let taken_us = |deadline: Time, end: Time| {
@@ -272,6 +272,16 @@ impl Health {
 
     pub(super) fn lag_us<M: StateMachine>(&self, shared: &Shared<M>) -> u64 {
         self.lag.us(shared.now, shared.node.log().last_applied())
+    }
+
+    pub(super) fn waits_for_itself<M: StateMachine>(&self, shared: &Shared<M>) -> bool {
+        let Shared { node, now, options, .. } = shared;
+        // A fast disk can be busy all the time, while the writes wait for a link.
+        let is_disk_slow =
+            self.monitor.running_write_us(*now) > options.raft.election_timeout_us / 4;
+        let is_alone =
+            node.configuration().voters.len() == 1 && node.leader_id() == Some(node.id());
+        is_disk_slow || is_alone || node.log().last_applied() < node.log().commit_index()
     }
 
     pub(super) fn unqueued_latency_us(&self) -> u64 {

@@ -72,11 +72,21 @@ impl<M: StateMachine> Replica<M> {
     /// Decides whether to accept a peer, given its handshake message on a connection in either
     /// direction. After [`Verdict::Stop`] the member [halts](Self::halt).
     pub fn on_hello(&mut self, peer: &Hello) -> Verdict {
+        self.judge_hello(peer, false)
+    }
+
+    /// Like [`Self::on_hello`], for the response of the process at a member's listed address. Its
+    /// word counts even if it has another id.
+    pub fn on_dialed_hello(&mut self, peer: &Hello) -> Verdict {
+        self.judge_hello(peer, true)
+    }
+
+    fn judge_hello(&mut self, peer: &Hello, was_dialed: bool) -> Verdict {
         if let Some(fault) = &self.record().fault {
             return Verdict::Stop(fault.clone());
         }
         let history_id = self.history_id();
-        let verdict = self.peers.on_hello(&self.shared, self.slot.cluster(), peer);
+        let verdict = self.peers.on_hello(&self.shared, self.slot.cluster(), peer, was_dialed);
         if self.history_id() != history_id {
             self.membership.advance_version();
         }

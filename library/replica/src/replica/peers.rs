@@ -118,6 +118,7 @@ impl Peers {
         shared: &Shared<M>,
         cluster: &ClusterState,
         peer: &Hello,
+        was_dialed: bool,
     ) -> Verdict {
         let data = OwnData {
             incarnation_ids: &self.record().incarnation_ids,
@@ -129,7 +130,8 @@ impl Peers {
             is_founder: !self.record().founders.is_empty(),
             is_leaving: has_committed_own_removal(shared, cluster),
             has_removed_survivor: peer.history.forced_by.is_some_and(|id| cluster.is_removed(id)),
-            serves_without_peer: !shared.node.knows(peer.from)
+            serves_without_peer: !was_dialed
+                && !shared.node.knows(peer.from)
                 && shared.node.leaderless_us(shared.now) < shared.options.unknown_peer_timeout_us(),
         };
         let verdict = judge(&self.hello(shared, cluster, peer.from), data, peer);

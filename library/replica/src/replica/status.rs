@@ -132,6 +132,12 @@ impl<M: StateMachine> Replica<M> {
         self.lag_us() >= self.shared.options.request_timeout_us
     }
 
+    /// Whether this member's writes now wait for its own disk or state machine, and not for the
+    /// network.
+    pub fn waits_for_itself(&self) -> bool {
+        self.health.waits_for_itself(&self.shared)
+    }
+
     /// Whether no leader is known only because a leadership transfer is in progress. That lasts for
     /// at most an election timeout, and requests wait for the new leader.
     pub fn awaits_successor(&self) -> bool {

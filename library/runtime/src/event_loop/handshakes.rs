@@ -162,7 +162,7 @@ fn on_reply<M: StateMachine>(
     let own = reply
         .hello
         .as_ref()
-        .and_then(|hello| refusal(replica.on_hello(hello), own_id(replica), names));
+        .and_then(|hello| refusal(replica.on_dialed_hello(hello), own_id(replica), names));
     match (reply.refusal.or(own), reply.hello) {
         (None, Some(hello)) if hello.from == peer => {
             // A pin may be replaced only by a process that has compared its data with that pin.

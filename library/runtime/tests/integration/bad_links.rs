@@ -119,13 +119,38 @@ async fn a_congested_leader_returns_to_the_predecessor_of_another_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_entry_that_takes_twelve_seconds_moves_no_leadership() {
+async fn one_entry_that_takes_twelve_seconds_is_no_stall_but_fails_a_trial() {
+    for (is_on_trial, expected_terms) in [(false, 0), (true, 1)] {
+        let (cluster, members) = start().await;
+        if !is_on_trial {
+            members[1].transfer_leadership(Some(members[1].id())).await.unwrap();
+        }
+        limit_uplinks(&cluster, 1, THIN);
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(terms_during(&members[1], 1, 600_000, 20_000).await, expected_terms);
+        assert_eq!(members[0].read(|sink| sink.0).await, Ok(600_000));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leadership_does_not_move_to_uplinks_that_cannot_carry_the_load() {
     let (cluster, members) = start().await;
-    limit_uplinks(&cluster, 1, THIN);
-    // The probation after the transfer must be over.
-    sleep(Duration::from_secs(30)).await;
-    assert_eq!(terms_during(&members[1], 1, 600_000, 20_000).await, 0);
-    assert_eq!(members[0].read(|sink| sink.0).await, Ok(600_000));
+    limit_uplinks(&cluster, 2, THIN);
+    terms_during(&members[1], 30, 16_000, 200).await;
+    members[2].set_election_priority(members[2].id(), 10).await.unwrap();
+    assert_eq!(terms_during(&members[1], 100, 16_000, 200).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_leader_stays_if_the_other_links_are_black_holes_too() {
+    let (cluster, members) = start().await;
+    limit_uplinks(&cluster, 0, BLACK_HOLE);
+    limit_uplinks(&cluster, 2, BLACK_HOLE);
+    for follower in [0, 2] {
+        terms_during(&members[follower], 1, 3000, 1500).await;
+    }
+    assert_eq!(terms_during(&members[0], 10, 3000, 1000).await, 0);
+    assert!(members[1].leadership().borrow().is_leader);
 }
 
 #[tokio::test(start_paused = true)]
@@ -142,8 +167,6 @@ async fn a_leader_is_not_blamed_for_the_disks_of_its_followers() {
 async fn a_stalled_leader_stays_if_nobody_else_can_be_elected() {
     let (cluster, members) = start().await;
     members[2].stop(None).await.unwrap();
-    // Until then, the other follower may still report that it reaches the stopped member.
-    sleep(Duration::from_secs(5)).await;
     limit_uplinks(&cluster, 1, BLACK_HOLE);
     assert_eq!(terms_during(&members[1], 1, 3000, 20_000).await, 0);
     assert!(members[1].leadership().borrow().is_leader);

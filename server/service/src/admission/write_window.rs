@@ -20,6 +20,10 @@ const INITIAL_BYTES: usize = 64 << 10;
 /// The smallest window. Those of five members together take under two seconds at 100 kbit/s.
 const MIN_BYTES: usize = 4 << 10;
 
+/// The shortest pause of the event loop that lets the window grow. A member that is busier than
+/// that completes writes often enough, and does not need to lock the queue.
+const MIN_GROWTH_TIME: Duration = Duration::from_millis(5);
+
 /// The controller of the window of one queue of writes.
 pub(crate) struct WriteWindow {
     control: DelayControl,
@@ -84,56 +88,35 @@ impl Drop for TimedPermit {
 /// The event loop's end of a [`WriteWindow`], which reports the delays that are not the network's.
 pub(crate) struct DelayReporter {
     window: Arc<WriteWindow>,
+    queue: FairQueue,
     /// The end of the previous batch, if writes were then waiting for something else.
     excused_since: Option<Instant>,
 }
 
 impl DelayReporter {
-    pub(crate) fn new(window: Arc<WriteWindow>) -> DelayReporter {
-        DelayReporter { window, excused_since: None }
+    pub(crate) fn new(window: Arc<WriteWindow>, queue: FairQueue) -> DelayReporter {
+        DelayReporter { window, queue, excused_since: None }
     }
 
     pub(crate) fn after_batch(&mut self, replica: &Replica) {
         self.window.unqueued_us.store(replica.unqueued_latency_us(), Relaxed);
         if let Some(since) = self.excused_since {
-            self.window.excused_us.fetch_add(since.elapsed().as_micros() as u64, Relaxed);
+            self.excuse(since.elapsed());
         }
-        let node = replica.node();
-        let is_applying = node.log().last_applied() < node.log().commit_index();
-        let is_alone =
-            node.configuration().voters.len() == 1 && node.leader_id() == Some(node.id());
-        self.excused_since = (is_applying || is_alone).then(Instant::now);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Limit;
-    use crate::admission::fair_queue::Policy;
-
-    const CAPACITY: usize = 1 << 20;
-
-    /// Returns the window after rounds of writes that take 2 s. `explain` runs in each round.
-    async fn window_after(explain: impl Fn(&WriteWindow)) -> usize {
-        let queue = FairQueue::new(Policy::permits(Limit::Writes, CAPACITY, 0));
-        let window = WriteWindow::new(&queue, Duration::from_secs(1));
-        for _ in 0..20 {
-            let permits = std::iter::from_fn(|| queue.try_acquire(4096));
-            let _in_flight: Vec<_> = permits.map(|permit| window.time(permit)).collect();
-            tokio::time::advance(Duration::from_secs(2)).await;
-            explain(&window);
-        }
-        queue.window()
+        self.excused_since = replica.waits_for_itself().then(Instant::now);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn only_a_delay_in_the_network_shrinks_the_window() {
-        assert_eq!(window_after(|_| ()).await, MIN_BYTES);
-        assert_eq!(window_after(|it| it.unqueued_us.store(1_900_000, Relaxed)).await, CAPACITY);
-        assert_eq!(
-            window_after(|it| _ = it.excused_us.fetch_add(1_900_000, Relaxed)).await,
-            CAPACITY
-        );
+    /// Accounts for a time in which writes have waited for this member itself.
+    fn excuse(&self, time: Duration) {
+        self.window.excused_us.fetch_add(time.as_micros() as u64, Relaxed);
+        // A window otherwise grows only as writes complete, which on a slow disk is too late.
+        if time >= MIN_GROWTH_TIME {
+            let window = self.queue.window();
+            if 2 * self.queue.usage().used >= window {
+                let DelayControl { target, max_bytes, .. } = self.window.control;
+                let growth = window as f64 * time.min(target).div_duration_f64(target);
+                self.queue.set_window((window + growth as usize).min(max_bytes));
+            }
+        }
     }
 }

@@ -29,7 +29,7 @@ impl Leader {
         Leader { policy: Policy::new(1_000_000), now: Time(0), candidate, measured_ms: None }
     }
 
-    /// Returns a leader to which the candidate gave way a minute ago, with `queueing_ms` at the time.
+    /// Returns a leader to which the candidate gave way a minute ago, with that queueing delay.
     fn on_trial(queueing_ms: u64) -> Leader {
         let mut leader = Leader::new(0);
         let notice = leader.policy.notice(Term(1), OWN, Some(SLOW), queueing_ms * 1_000);
