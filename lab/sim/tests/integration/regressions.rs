@@ -72,26 +72,28 @@ fn small_writes_do_not_starve_a_large_one() {
 #[test]
 fn a_run_ends_although_periodic_messages_keep_the_network_busy() {
     const DELAY_US: u64 = 150 * MILLISECOND_US;
-    let mut plan = plain(1);
-    plan.clients.count = 0;
-    plan.faults_us = 20 * SECOND_US;
-    plan.cluster.network.min_delay_us = DELAY_US;
-    plan.cluster.network.relay_after_us = None;
-    plan.cluster.replica.acknowledged_us = 20 * MILLISECOND_US;
-    plan.convergence_within_us = 5 * SECOND_US;
-    let mut sent_us = plan.faults_us;
-    let mut is_asked = false;
-    let (report, gaps) = count(plan, move |at_us, observation| {
-        is_asked |= matches!(observation, Observation::ChangeAsked { .. });
-        if is_asked || !matches!(observation, Observation::Sent { .. }) {
-            return false;
-        }
-        let is_gap = at_us > sent_us + DELAY_US;
-        sent_us = sent_us.max(at_us);
-        is_gap
+    search("a message in flight until the change is requested", |seed| {
+        let mut plan = plain(seed);
+        plan.clients.count = 0;
+        plan.faults_us = 20 * SECOND_US;
+        plan.cluster.network.min_delay_us = DELAY_US;
+        plan.cluster.network.relay_after_us = None;
+        plan.cluster.replica.acknowledged_us = 20 * MILLISECOND_US;
+        plan.convergence_within_us = 5 * SECOND_US;
+        let mut sent_us = plan.faults_us;
+        let mut is_asked = false;
+        let (report, gaps) = count(plan, move |at_us, observation| {
+            is_asked |= matches!(observation, Observation::ChangeAsked { .. });
+            if is_asked || !matches!(observation, Observation::Sent { .. }) {
+                return false;
+            }
+            let is_gap = at_us > sent_us + DELAY_US;
+            sent_us = sent_us.max(at_us);
+            is_gap
+        });
+        assert_eq!(report.verdicts["change-completes"], Verdict::Passed);
+        gaps == 0
     });
-    assert_eq!(gaps, 0, "a message is always in flight until the change is requested");
-    assert_eq!(report.verdicts["change-completes"], Verdict::Passed);
 }
 
 /// The message budget of a run without faults once had a term for each kind of periodic message.

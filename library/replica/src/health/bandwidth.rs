@@ -18,8 +18,11 @@ const MIN_TEST_BYTES: u32 = 8 << 10;
 pub(crate) const MAX_TEST_BYTES: u32 = 1 << 20;
 /// TCP's initial congestion window (RFC 6928), which doubles with each round trip.
 const INITIAL_WINDOW_BYTES: u32 = 14_600;
-/// The time over which the load is averaged, and for which a test's result holds, in microseconds.
-const PERIOD_US: u64 = 3_000_000;
+/// The time over which the load is averaged, in microseconds. It is shorter than the time for which
+/// a leader considers a transfer, so that a load which begins meanwhile is tested too.
+const PERIOD_US: u64 = 1_000_000;
+/// The time for which a test's result holds, in microseconds.
+const VALIDITY_US: u64 = 3_000_000;
 
 /// The rate at which entries are written to this member's log.
 #[derive(Clone, Copy, Default, Debug)]
@@ -52,6 +55,7 @@ impl Load {
 #[derive(Clone, Debug)]
 pub(crate) struct BandwidthTest {
     pub(crate) began: Time,
+    bytes: u32,
     /// The receivers, each with the time by which it must reply, and whether it has.
     receivers: BTreeMap<NodeId, (Time, bool)>,
 }
@@ -64,7 +68,8 @@ impl BandwidthTest {
         let receiver = |&(id, us): &(NodeId, u32)| {
             (id, (now.after(TEST_US + round_trips * u64::from(us)), false))
         };
-        BandwidthTest { began: now, receivers: round_trips_us.iter().map(receiver).collect() }
+        let receivers = round_trips_us.iter().map(receiver).collect();
+        BandwidthTest { began: now, bytes, receivers }
     }
 
     pub(crate) fn on_reply(&mut self, now: Time, from: NodeId) {
@@ -75,7 +80,12 @@ impl BandwidthTest {
 
     /// Whether the result is too old to be used.
     pub(crate) fn has_expired(&self, now: Time) -> bool {
-        now > self.deadline().after(PERIOD_US)
+        now > self.deadline().after(VALIDITY_US)
+    }
+
+    /// Whether a success of this test says too little about a load that needs a test of `bytes`.
+    pub(crate) fn is_too_small_for(&self, bytes: u32) -> bool {
+        bytes > self.bytes + self.bytes / 4
     }
 
     /// Whether the links from `own` to a quorum, or to all receivers, have carried the test in

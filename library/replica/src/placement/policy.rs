@@ -33,6 +33,8 @@ const BAR_TIMEOUTS: u64 = 10;
 pub(crate) const MEMORY_TIMEOUTS: u64 = 800;
 /// The time in which a leader has not proven itself. If it passes leadership on, the trial goes on.
 const PROBATION_TIMEOUTS: u64 = 40;
+/// The time in which a new leader's measurements begin to show the work of a leader.
+const SETTLING_TIMEOUTS: u64 = 2;
 
 /// The memory of leader placement. All members keep it, from the leaders' [`TransferNotice`]s.
 #[derive(Clone, Debug)]
@@ -67,8 +69,10 @@ struct Trial {
 
 #[derive(Clone, Copy, Debug)]
 struct Choice {
-    /// The leader's predicted latency when it was chosen; `None` until its first round.
-    latency_us: Option<u64>,
+    /// The time of the leader's first round.
+    began: Option<Time>,
+    /// The leader's highest predicted latency within [`SETTLING_TIMEOUTS`] of that round.
+    latency_us: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +105,7 @@ impl Policy {
     /// Records that an operator has chosen this member as the leader.
     pub(crate) fn on_chosen(&mut self) {
         self.trial = None;
-        self.choice = Some(Choice { latency_us: None });
+        self.choice = Some(Choice { began: None, latency_us: 0 });
     }
 
     /// Forgets everything, because the operator's latest instruction takes precedence.
@@ -213,8 +217,11 @@ impl Policy {
         self.bars.retain(|_, bar| now < bar.until.after(memory_us));
         // Noise may interrupt a preference briefly. After a longer gap, it must begin again.
         self.preferred.retain(|_, it| now.since_us(it.last_at) <= self.election_timeout_us);
-        if let Some(choice) = &mut self.choice {
-            choice.latency_us.get_or_insert(own.pessimistic_us);
+        if let Some(choice) = &mut self.choice
+            && now.since_us(*choice.began.get_or_insert(now))
+                <= SETTLING_TIMEOUTS * self.election_timeout_us
+        {
+            choice.latency_us = choice.latency_us.max(own.pessimistic_us);
         }
         let mut due = Vec::new();
         for (candidate, reason) in self.preferences(now, own) {
@@ -274,7 +281,7 @@ impl Policy {
         if candidate.additional_voters > 0 {
             return Some(TransferReason::Connectivity);
         }
-        let accepted_us = self.choice.and_then(|choice| choice.latency_us).unwrap_or(0);
+        let accepted_us = self.choice.map_or(0, |choice| choice.latency_us);
         if !is_comparable(candidate.latency_us, best_us) {
             None
         } else if is_clearly_slower(own.optimistic_us, candidate.latency_us.max(accepted_us)) {

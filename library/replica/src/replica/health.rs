@@ -138,19 +138,25 @@ impl Health {
         self.load.test_bytes(now)
     }
 
-    /// Begins the bandwidth test that `leader` has asked for, unless there is a recent one.
+    /// Begins the bandwidth test that `leader` has asked for, unless a recent one will do.
     pub(super) fn test_bandwidth<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
         leader: NodeId,
         bytes: u32,
     ) {
+        // The leader is comparing its measurements with these, which must be equally recent.
+        self.monitor.speed_up(shared.now);
+        let bytes = bytes.min(MAX_TEST_BYTES);
         let is_voter = |id| shared.node.configuration().is_voter(id);
-        let is_recent = self.test.as_ref().is_some_and(|it| !it.has_expired(shared.now));
-        if is_recent || !is_voter(shared.node.id()) {
+        let is_tested = self.test.as_ref().is_some_and(|test| {
+            let is_outgrown =
+                test.is_too_small_for(bytes) && self.carries_load(shared) == Some(true);
+            !test.has_expired(shared.now) && !is_outgrown
+        });
+        if is_tested || !is_voter(shared.node.id()) {
             return;
         }
-        let bytes = bytes.min(MAX_TEST_BYTES);
         let mut receivers = self.monitor.typical().round_trips_us;
         receivers.retain(|&(id, _)| id != leader && is_voter(id));
         self.test = Some(BandwidthTest::new(shared.now, bytes, &receivers));
@@ -241,11 +247,14 @@ impl Health {
         writes: WriteTimes,
     ) -> LatencyReport {
         let write_us = self.write_us(shared, writes).map(|us| us.try_into().unwrap_or(u32::MAX));
-        let test = self.test.as_ref().filter(|it| !it.has_expired(shared.now));
-        let node = &shared.node;
-        let carries_load =
-            test.and_then(|it| it.result(shared.now, node.configuration(), node.id()));
+        let carries_load = self.carries_load(shared);
         LatencyReport { idle_us: self.idle_us(shared), write_us, carries_load, ..self.parts() }
+    }
+
+    /// The result of this member's bandwidth test, if a recent one has ended.
+    fn carries_load<M: StateMachine>(&self, shared: &Shared<M>) -> Option<bool> {
+        let test = self.test.as_ref().filter(|it| !it.has_expired(shared.now))?;
+        test.result(shared.now, shared.node.configuration(), shared.node.id())
     }
 
     /// The time from a write's arrival until it is applied here, in microseconds: that of the

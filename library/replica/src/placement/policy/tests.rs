@@ -159,6 +159,14 @@ fn a_chosen_leader_stays_until_it_is_clearly_slower_than_it_was() {
 }
 
 #[test]
+fn a_chosen_leader_is_compared_with_what_it_measures_as_a_leader() {
+    let mut leader = Leader::new(1);
+    leader.policy.on_chosen();
+    assert_eq!(leader.run(1, 100, 1), None);
+    assert_eq!(leader.run(10_000, 300, 1), None);
+}
+
+#[test]
 fn reaching_more_voters_outweighs_latency_and_an_operators_choice() {
     let mut leader = Leader::new(0);
     leader.policy.on_chosen();
