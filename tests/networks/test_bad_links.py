@@ -116,12 +116,12 @@ def test_too_many_puts_do_not_block_reads_or_sessions(sandbox, system):
 
 
 def test_a_starved_follower_refuses_requests(sandbox):
-    """One follower gets heartbeats, but no entries. It refuses requests until it has caught up."""
+    """One follower gets heartbeats, but no entries. From a lag of 7 s, it refuses requests."""
     network = RoutedNetwork(sandbox, "tenure")
     leader, starved, other = network.elect()
     for peer in (leader, other):
         network.one_way(peer, starved, mtu=1400)
-    figures = network.measure([leader, other], "-bytes=3000", "-for=6s")
+    figures = network.measure([leader, other], "-bytes=3000", "-for=9s")
     assert figures.puts_percent == figures.reads_percent == 100
     assert figures.terms == 0
     with pytest.raises(CommandFailed, match="no leader"):

@@ -152,7 +152,7 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
             let query = StateQuery { term: term(own)?, last, data_hash };
             Frame::Message(PeerMessage::Takeover(TakeoverMessage::StateQuery(query)))
         }
-        pb::frame::Body::LatencyProbe(probe) => Frame::Message(parse_latency_probe(probe)?),
+        pb::frame::Body::LatencyProbe(probe) => Frame::Message(parse_latency_probe(&probe)?),
         pb::frame::Body::LatencyReply(reply) => Frame::Message(parse_latency_reply(reply)?),
         pb::frame::Body::Repair(repair) => {
             Frame::Message(PeerMessage::Repair(parse_repair(repair)?))

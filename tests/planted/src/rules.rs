@@ -22,8 +22,7 @@ pub fn check(binary: &Path, simulator: Simulator, faults: &[Fault]) -> Result<()
 /// Describes the differences between `faults` and `listing`, which has one rule in each line.
 fn gaps(listing: &str, faults: &[Fault]) -> Vec<String> {
     let named: Vec<&str> = faults.iter().filter_map(|fault| fault.rule.as_deref()).collect();
-    let unproven =
-        listing.lines().filter(|line| !named.contains(line));
+    let unproven = listing.lines().filter(|line| !named.contains(line));
     let mut gaps: Vec<String> =
         unproven.map(|rule| format!("no planted fault names the rule {rule}")).collect();
     let is_listed = |rule| listing.lines().any(|line| line == rule);

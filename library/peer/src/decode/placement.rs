@@ -10,7 +10,7 @@ use crate::pb::latency_reply::BandwidthTest;
 use crate::pb::transfer_notice::Reason;
 use crate::{MAX_ITEMS, pb};
 
-pub(crate) fn parse_latency_probe(probe: pb::LatencyProbe) -> Result<PeerMessage, DecodeError> {
+pub(crate) fn parse_latency_probe(probe: &pb::LatencyProbe) -> Result<PeerMessage, DecodeError> {
     let id = ProbeId { incarnation: probe.incarnation, sent_at: Time(probe.sent_at_us) };
     if !probe.padding.is_empty() {
         let bytes = u32::try_from(probe.padding.len()).unwrap_or(u32::MAX);

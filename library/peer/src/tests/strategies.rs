@@ -161,30 +161,6 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
     let raft = (any_node(), any_node(), any_term(), any_raft_message()).prop_map(
         |(from, to, term, message)| PeerMessage::Raft(Envelope { from, to, term, message }),
     );
-    let forward = (any_term(), any::<u64>(), any::<u64>(), vec(any_bytes(100), 0..5)).prop_map(
-        |(term, incarnation, oldest_attempt, commands)| {
-            let is_urgent = incarnation % 2 == 0;
-            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands, is_urgent })
-        },
-    );
-    let why = prop_oneof![
-        Just(ForwardRefusal::NotLeader),
-        Just(ForwardRefusal::Overloaded),
-        Just(ForwardRefusal::NoSpace),
-        Just(ForwardRefusal::Unsupported)
-    ];
-    let refused = (any_term(), any::<u64>(), vec(any::<u64>(), 0..5), why).prop_map(
-        |(term, incarnation, attempts, why)| {
-            PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why })
-        },
-    );
-    let applied = (any::<[u64; 2]>(), any_index(), vec(any::<u8>(), 0..20)).prop_map(
-        |([incarnation, attempt], index, output)| {
-            let output = output.into();
-            PeerMessage::ForwardApplied(ForwardApplied { incarnation, attempt, index, output })
-        },
-    );
-    let refused = prop_oneof![refused, applied];
     let space = any::<bool>().prop_map(|is_short| PeerMessage::DiskSpace { is_short });
     let acknowledged =
         (any_term(), vec((any_node(), any_index()), 0..5), any_index(), any::<[u64; 3]>())
@@ -261,7 +237,35 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
         state_report,
         repair.prop_map(PeerMessage::Repair)
     ];
-    prop_oneof![6 => raft, 1 => forward, 1 => refused, 3 => said, 2 => members]
+    prop_oneof![6 => raft, 2 => any_forwarding(), 3 => said, 2 => members]
+}
+
+/// A forwarded write, or a response to one.
+fn any_forwarding() -> impl Strategy<Value = PeerMessage> {
+    let forward = (any_term(), any::<u64>(), any::<u64>(), vec(any_bytes(100), 0..5)).prop_map(
+        |(term, incarnation, oldest_attempt, commands)| {
+            let is_urgent = incarnation % 2 == 0;
+            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands, is_urgent })
+        },
+    );
+    let why = prop_oneof![
+        Just(ForwardRefusal::NotLeader),
+        Just(ForwardRefusal::Overloaded),
+        Just(ForwardRefusal::NoSpace),
+        Just(ForwardRefusal::Unsupported)
+    ];
+    let refused = (any_term(), any::<u64>(), vec(any::<u64>(), 0..5), why).prop_map(
+        |(term, incarnation, attempts, why)| {
+            PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why })
+        },
+    );
+    let applied = (any::<[u64; 2]>(), any_index(), vec(any::<u8>(), 0..20)).prop_map(
+        |([incarnation, attempt], index, output)| {
+            let output = output.into();
+            PeerMessage::ForwardApplied(ForwardApplied { incarnation, attempt, index, output })
+        },
+    );
+    prop_oneof![2 => forward, 1 => refused, 1 => applied]
 }
 
 fn any_placement() -> impl Strategy<Value = PeerMessage> {

@@ -30,6 +30,9 @@ const RETRIED_BY_GO: &str = "there is no connection available";
 const OWN_CLIENTS: &str = "tenure/";
 /// The longest delay of a refusal: etcd's request timeout, after which its calls fail too.
 const MAX_REFUSAL_DELAY: Duration = Duration::from_secs(7);
+/// The longest delay of a refusal that ends during the next handshake, so that a client with other
+/// endpoints makes its next attempt at one of them.
+const SHORT_REFUSAL_DELAY: Duration = Duration::from_millis(400);
 
 /// Whether the member now closes and delays connections. A read replica never does, because that
 /// would slow down the serializable reads for which it exists.
@@ -107,9 +110,11 @@ impl Refusal {
 ///
 /// The Go client makes 100 attempts, and relies on the server to take its time over each. The delay
 /// makes them last for several minutes, but takes only a small part of the call's `remaining` time,
-/// because another member may be able to serve it.
+/// because another member may be able to serve it. For a call with a timeout of up to a minute, as
+/// kube-apiserver's, the delay is shorter than a handshake.
 fn delay(outage: Duration, remaining: Option<Duration>) -> Duration {
-    let limit = remaining.map_or(MAX_REFUSAL_DELAY, |remaining| remaining / 32);
+    let limit_for = |it: Duration| SHORT_REFUSAL_DELAY.clamp(it / 128, it / 32);
+    let limit = remaining.map_or(MAX_REFUSAL_DELAY, limit_for);
     (outage / 10).min(limit).min(MAX_REFUSAL_DELAY)
 }
 
@@ -178,10 +183,20 @@ mod tests {
     }
 
     #[test]
-    fn a_go_clients_attempts_last_until_its_deadline() {
+    fn a_go_clients_attempts_last_until_its_deadline_or_for_long() {
         assert!(patience(None) > Duration::from_mins(7));
-        for timeout in [1, 5, 30, 60].map(Duration::from_secs) {
+        for timeout in [1, 5, 30].map(Duration::from_secs) {
             assert!(patience(Some(timeout)) > timeout);
+        }
+        for timeout in [1, 5, 10].map(Duration::from_mins) {
+            assert!(patience(Some(timeout)) > timeout / 3);
+        }
+    }
+
+    #[test]
+    fn a_call_with_a_usual_timeout_is_retried_before_the_next_connection_is_ready() {
+        for timeout in [3, 34, 60].map(Duration::from_secs) {
+            assert!(delay(Duration::from_hours(1), Some(timeout)) < HANDSHAKE_DELAY);
         }
     }
 }
