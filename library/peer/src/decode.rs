@@ -220,7 +220,10 @@ fn parse_message(message: pb::raft::Message) -> Result<Message, DecodeError> {
             round: Round(message.round),
             time: cluster_time(message.time)?,
         },
-        Pb::HeartbeatReply(message) => Message::HeartbeatReply { round: Round(message.round) },
+        Pb::HeartbeatReply(message) => Message::HeartbeatReply {
+            round: Round(message.round),
+            durable_index: message.durable_index.map(index).transpose()?,
+        },
         Pb::CommitNotice(message) => {
             Message::CommitNotice { commit_index: index(message.commit_index)? }
         }

@@ -186,8 +186,9 @@ fn message(message: &Message) -> pb::raft::Message {
             round: round.0,
             time: time.0,
         }),
-        Message::HeartbeatReply { round } => {
-            Pb::HeartbeatReply(pb::HeartbeatReply { round: round.0 })
+        Message::HeartbeatReply { round, durable_index } => {
+            let durable_index = durable_index.map(|index| index.0);
+            Pb::HeartbeatReply(pb::HeartbeatReply { round: round.0, durable_index })
         }
         Message::CommitNotice { commit_index } => {
             Pb::CommitNotice(pb::CommitNotice { commit_index: commit_index.0 })

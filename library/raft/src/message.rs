@@ -96,6 +96,9 @@ pub enum Message {
         /// The round number copied from the heartbeat, which tells the leader which reads this
         /// response confirms.
         round: Round,
+        /// The last index that is durable on the follower, if it knows of entries that the leader
+        /// has [announced](crate::Node::set_early_commit) and that it has not committed.
+        durable_index: Option<Index>,
     },
     /// A notification of the commit index, sent when there are no entries to carry it. It is never
     /// acknowledged: if it is lost, the next append or heartbeat carries the index.
@@ -321,7 +324,10 @@ impl fmt::Display for Message {
             Message::Heartbeat { commit_index, round, time: _ } => {
                 write!(f, "Heartbeat commit {commit_index} round {}", round.0)
             }
-            Message::HeartbeatReply { round } => write!(f, "HeartbeatReply round {}", round.0),
+            Message::HeartbeatReply { round, durable_index } => {
+                write!(f, "HeartbeatReply round {}", round.0)?;
+                durable_index.map_or(Ok(()), |index| write!(f, " durable {index}"))
+            }
             Message::CommitNotice { commit_index } => write!(f, "CommitNotice {commit_index}"),
             Message::InstallSnapshot { snapshot, chunk } => {
                 let Snapshot { last_included, time: _, configuration } = &**snapshot;

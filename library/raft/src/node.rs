@@ -495,7 +495,9 @@ impl Node {
             Message::Heartbeat { commit_index, round, time } => {
                 self.follow(from)?.on_heartbeat(commit_index, round, time);
             }
-            Message::HeartbeatReply { round } => self.leading()?.on_heartbeat_reply(from, round),
+            Message::HeartbeatReply { round, durable_index } => {
+                self.leading()?.on_heartbeat_reply(from, round, durable_index);
+            }
             Message::CommitNotice { commit_index } => {
                 self.follow(from)?.on_commit_notice(commit_index);
             }

@@ -238,7 +238,7 @@ fn facts_of(message: &Message) -> [u64; 2] {
             [prev.index.0, 1 + hint.index.0]
         }
         Message::Heartbeat { commit_index, round, time: _ } => [commit_index.0, round.0],
-        Message::HeartbeatReply { round } => [round.0, 0],
+        Message::HeartbeatReply { round, durable_index: _ } => [round.0, 0],
         Message::CommitNotice { commit_index } => [commit_index.0, 0],
         Message::InstallSnapshot { snapshot, chunk } => {
             [snapshot.last_included.index.0, chunk.offset]

@@ -440,6 +440,10 @@ pub struct Heartbeat {
 pub struct HeartbeatReply {
     #[prost(uint64, tag = "1")]
     pub round: u64,
+    /// The follower's last durable index, while it knows of announced entries that it has not
+    /// committed. Since 0.2.0.
+    #[prost(uint64, optional, tag = "2")]
+    pub durable_index: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommitNotice {

@@ -118,7 +118,9 @@ fn any_raft_message() -> impl Strategy<Value = Message> {
         (any_index(), any::<u64>(), any_cluster_time()).prop_map(|(commit_index, round, time)| {
             Message::Heartbeat { commit_index, round: Round(round), time }
         }),
-        any::<u64>().prop_map(|round| Message::HeartbeatReply { round: Round(round) }),
+        (any::<u64>(), proptest::option::of(any_index())).prop_map(|(round, durable_index)| {
+            Message::HeartbeatReply { round: Round(round), durable_index }
+        }),
         any_index().prop_map(|commit_index| Message::CommitNotice { commit_index }),
         (snapshot, any_index(), 0_u64..1 << 50, any_bytes(300), any::<bool>()).prop_map(
             |(snapshot, above, offset, data, done)| {

@@ -1,8 +1,9 @@
 //! The leader's part of early commit: announcing how far its log is durable.
 
+use crate::quorum::quorum_value;
 use crate::replication::leading::Leading;
 use crate::replication::progress::Progress;
-use crate::{Index, Message, Node, Time};
+use crate::{Index, Message, Node, Quorum, Round, Time};
 
 impl Node {
     /// Sets whether this server, while it leads, lets its followers commit entries and confirm
@@ -10,8 +11,8 @@ impl Node {
     /// any time.
     ///
     /// With three voters, a write or a linearizable read at a follower then takes one round trip
-    /// instead of two. The price is more messages, and that a read may wait for the followers'
-    /// disks. So enable it where a round trip takes longer than an fsync.
+    /// instead of two. The price is more messages, and that a read may wait for a follower's
+    /// disk while another one is down. So enable it where a round trip takes longer than an fsync.
     pub fn set_early_commit(&mut self, now: Time, is_enabled: bool) {
         if self.has_early_commit != is_enabled {
             self.observe(now);
@@ -61,5 +62,22 @@ impl Leading<'_> {
     /// withdrawn, so it counts even after early commit is disabled.
     pub(crate) fn max_commit_index(&self) -> Index {
         self.log.commit_index.max(self.leader.announced_index)
+    }
+
+    /// Whether the followers' replies prove that, when the heartbeat `round` began, no server had
+    /// committed an entry that this leader has not committed by now.
+    ///
+    /// A follower commits only what a quorum has stored. So an entry was not committed if every
+    /// quorum has a voter that lacked the entry when it acknowledged the round.
+    pub(crate) fn rules_out_early_commits(&self, round: Round) -> bool {
+        // Followers that lack an uncommitted configuration count other quorums.
+        if self.log.configuration_index() > self.log.commit_index {
+            return false;
+        }
+        let may_be_ahead = |voter| {
+            let reply = self.leader.progress.get(&voter).filter(|it| it.acked_round >= round);
+            reply.and_then(|it| it.durable_at_round).is_none_or(|it| it > self.log.commit_index)
+        };
+        !quorum_value(self.configuration(), Quorum::Commit, may_be_ahead)
     }
 }

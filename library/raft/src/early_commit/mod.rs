@@ -10,7 +10,8 @@
 //! `DurableNotice`, and with `TermCheckReply`.
 //!
 //! Plain Raft continues alongside, so all of these messages may be lost, or unknown to a peer. Only
-//! one of its rules changes: the read index covers every entry that the leader has announced.
+//! one of its rules changes: the read index covers every entry that the leader has announced,
+//! unless the followers' replies show that no quorum had stored it.
 
 pub(crate) mod follower;
 pub(crate) mod leader;

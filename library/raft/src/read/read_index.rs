@@ -8,7 +8,8 @@
 //! trips.
 //!
 //! With [early commit](crate::early_commit), a follower's commit index can be ahead of the
-//! leader's. A read then also waits until all entries that the leader had announced are committed.
+//! leader's. A read then also waits until all entries that the leader had announced are committed,
+//! or until the replies to its round show that no follower can have committed them.
 
 use crate::persistence::outbox::Outbox;
 use crate::read::leader_reads::{Batch, Reader};
@@ -146,14 +147,17 @@ impl Leading<'_> {
         }
         let &Batch { round, index, .. } = self.leader.reads.confirming()?;
         // An announced entry may yet be lost, and a reader would wait for its index in vain.
-        if index > self.log.commit_index {
+        let commit_index = self.log.commit_index;
+        if index > commit_index && !self.rules_out_early_commits(round) {
             return None;
         }
         let configuration = self.log.configuration();
         let acknowledged =
             self.leader
                 .reached_by_quorum(configuration, self.id, round, |follower| follower.acked_round);
-        if acknowledged >= round { self.leader.reads.take_confirmed() } else { None }
+        let mut batch = (acknowledged >= round).then(|| self.leader.reads.take_confirmed())??;
+        batch.index = index.min(commit_index);
+        Some(batch)
     }
 }
 

@@ -309,12 +309,15 @@ impl Replication<'_> {
         }
     }
 
-    pub(crate) fn on_heartbeat_reply(&mut self, round: Round) {
+    pub(crate) fn on_heartbeat_reply(&mut self, round: Round, durable_index: Option<Index>) {
         let now = self.now;
         self.progress.last_heard = now;
         self.progress.release();
         self.progress.count_round(now, self.log.last_index(), self.options.election_timeout_us);
-        self.progress.acked_round = self.progress.acked_round.max(round);
+        if round >= self.progress.acked_round {
+            self.progress.acked_round = round;
+            self.progress.durable_at_round = durable_index;
+        }
         let is_overdue = self.progress.is_overdue(now, self.options.retransmit_after_us());
         match &mut self.progress.state {
             // Repeat a probe at most once per heartbeat interval: its reply may be waiting for the

@@ -112,7 +112,10 @@ impl Following<'_> {
     pub(crate) fn on_heartbeat(&mut self, commit_index: Index, round: Round, time: ClusterTime) {
         self.clock.observe(self.outbox.current_term(), time);
         self.on_commit_notice(commit_index);
-        self.send(Message::HeartbeatReply { round });
+        let announced = self.follower.early_commit.durable.get(&self.leader_id);
+        let is_awaited = announced.is_some_and(|&index| index > self.log.commit_index);
+        let durable_index = (is_awaited && !self.is_installing).then_some(self.log.persisted_index);
+        self.send(Message::HeartbeatReply { round, durable_index });
     }
 
     pub(crate) fn on_commit_notice(&mut self, commit_index: Index) {

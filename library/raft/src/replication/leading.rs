@@ -11,8 +11,8 @@ use crate::persistence::outbox::Outbox;
 use crate::replication::append::Replication;
 use crate::role::Leader;
 use crate::{
-    ClusterTime, Configuration, Entry, EntryId, Event, Message, NodeId, Options, Payload, RaftLog,
-    Round, Time,
+    ClusterTime, Configuration, Entry, EntryId, Event, Index, Message, NodeId, Options, Payload,
+    RaftLog, Round, Time,
 };
 
 /// The parts of a `Node` that a leader works with, borrowed together. Exists only while the node is
@@ -40,13 +40,13 @@ impl<'a> Leading<'a> {
     }
 
     /// Handles a follower's response to a heartbeat.
-    pub(crate) fn on_heartbeat_reply(self, from: NodeId, round: Round) {
+    pub(crate) fn on_heartbeat_reply(self, from: NodeId, round: Round, durable: Option<Index>) {
         // Ignore a round that has not begun: this leader cannot have sent it, and it must not
         // confirm reads.
         if round <= self.leader.reads.round()
             && let Some(mut replication) = self.follower(from)
         {
-            replication.on_heartbeat_reply(round);
+            replication.on_heartbeat_reply(round, durable);
         }
     }
 }

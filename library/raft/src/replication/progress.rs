@@ -144,6 +144,8 @@ pub(crate) struct Progress {
     pub(crate) last_heard: Time,
     /// The latest heartbeat round that the follower has acknowledged.
     pub(crate) acked_round: Round,
+    /// The follower's last durable index when it acknowledged that round, if it has reported one.
+    pub(crate) durable_at_round: Option<Index>,
     /// The disk read that is in progress for the follower, if any.
     pub(crate) loading: Option<Loading>,
     /// The estimated delivery rate and round-trip time, which determine how many bytes may be in
@@ -184,6 +186,7 @@ impl Progress {
             sent_commit: Index(0),
             last_heard: now,
             acked_round: Round(0),
+            durable_at_round: None,
             loading: None,
             flow: Flow::default(),
             is_distant: false,

@@ -147,7 +147,9 @@ fn reply() -> BoxedStrategy<Message> {
         4 => (entry_id(), entry_id()).prop_map(|(prev, hint)| {
             Message::AppendEntriesReply(AppendReply::Rejected { prev, hint })
         }),
-        2 => number().prop_map(|round| Message::HeartbeatReply { round: Round(round) }),
+        2 => (number(), proptest::option::of(index())).prop_map(|(round, durable_index)| {
+            Message::HeartbeatReply { round: Round(round), durable_index }
+        }),
         2 => (entry_id(), number(), index(), any::<bool>()).prop_map(
             |(last_included, next_offset, above, lacks)| {
                 let reply = if lacks {

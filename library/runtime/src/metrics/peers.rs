@@ -166,7 +166,9 @@ impl RoundTrips {
         // A reply to a later round also ends the measurement: the timed heartbeat will not get a
         // reply any more.
         if let &PeerMessage::Raft(Envelope {
-            term, message: Message::HeartbeatReply { round }, ..
+            term,
+            message: Message::HeartbeatReply { round, .. },
+            ..
         }) = message
             && let Some((timed, sent_at)) = self.timed.take_if(|(timed, _)| *timed <= (term, round))
             && timed == (term, round)

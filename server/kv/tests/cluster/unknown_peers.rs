@@ -65,7 +65,7 @@ fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
         Message::PreVote { proposed_term: Term(term.0 + 2), last: far },
         Message::AppendEntries { slice, leader_commit: last.index.next() },
         Message::Heartbeat { commit_index: last.index, round: Round(1), time: ClusterTime(0) },
-        Message::HeartbeatReply { round: Round(u64::MAX) },
+        Message::HeartbeatReply { round: Round(u64::MAX), durable_index: None },
         Message::CommitNotice { commit_index },
         Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk: lie },
         Message::TimeoutNow,

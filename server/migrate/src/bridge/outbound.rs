@@ -89,7 +89,7 @@ impl Bridge {
                 ..of(kind::APPEND_RESPONSE)
             },
             Message::NewerTerm => of(kind::APPEND_RESPONSE),
-            Message::HeartbeatReply { round } => {
+            Message::HeartbeatReply { round, .. } => {
                 let acknowledged = self.contexts.partition_point(|(other, _)| *other <= round);
                 let (_, context) = self
                     .contexts

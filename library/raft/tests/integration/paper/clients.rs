@@ -183,12 +183,12 @@ fn l3_reply_to_a_future_round_confirms_no_read() {
     let accepted =
         tenure_raft::AppendReply::Accepted { match_index: leader.node.log().last_index() };
     leader.receive(2, term, Message::AppendEntriesReply(accepted));
-    leader.receive(2, term, Message::HeartbeatReply { round: Round(99) });
+    leader.receive(2, term, Message::HeartbeatReply { round: Round(99), durable_index: None });
     leader.input(tenure_raft::Node::read_index).expect("it leads");
     assert_eq!(leader.reads_ready, []);
-    leader.receive(2, term, Message::HeartbeatReply { round: Round(2) });
+    leader.receive(2, term, Message::HeartbeatReply { round: Round(2), durable_index: None });
     assert_eq!(leader.reads_ready, [], "nor while another one is in flight");
-    leader.receive(2, term, Message::HeartbeatReply { round: Round(1) });
+    leader.receive(2, term, Message::HeartbeatReply { round: Round(1), durable_index: None });
     assert_eq!(leader.reads_ready.len(), 1);
 }
 

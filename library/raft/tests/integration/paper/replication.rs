@@ -178,7 +178,7 @@ fn r3_the_leader_goes_back_until_the_logs_agree() {
         [],
         "that waits for the next heartbeat"
     );
-    let reply = Message::HeartbeatReply { round: Round(0) };
+    let reply = Message::HeartbeatReply { round: Round(0), durable_index: None };
     assert_eq!(
         leader.receive(2, 5, reply.clone()),
         [],

@@ -26,7 +26,7 @@ fn one_of_each() -> Vec<Message> {
         Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(1) }),
         Message::AppendEntriesReply(AppendReply::Rejected { prev: id(1, 1), hint: id(0, 0) }),
         Message::Heartbeat { commit_index: Index(1), round, time: ClusterTime(0) },
-        Message::HeartbeatReply { round },
+        Message::HeartbeatReply { round, durable_index: None },
         Message::CommitNotice { commit_index: Index(1) },
         Message::InstallSnapshot {
             snapshot: Box::new(snapshot),

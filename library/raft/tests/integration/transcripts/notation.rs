@@ -132,7 +132,7 @@ fn message(text: &str) -> Parsed<Message> {
             Ok(Message::Heartbeat { commit_index, round, time: ClusterTime(0) })
         }
         ["HeartbeatReply", "round", round] => {
-            Ok(Message::HeartbeatReply { round: Round(round.parse()?) })
+            Ok(Message::HeartbeatReply { round: Round(round.parse()?), durable_index: None })
         }
         ["RequestVote", "last", last] => {
             Ok(Message::RequestVote { last: entry_id(last)?, leadership_transfer: false })

@@ -137,7 +137,7 @@ fn consensus<W: Workload>(
         3 => Message::RequestVote { last: far, leadership_transfer: true },
         4 => Message::TimeoutNow,
         5 => Message::Heartbeat { commit_index: last.index, round: Round(1), time: ClusterTime(0) },
-        6 => Message::HeartbeatReply { round: Round(u64::MAX) },
+        6 => Message::HeartbeatReply { round: Round(u64::MAX), durable_index: None },
         7 => Message::CommitNotice { commit_index: last.index },
         8 => {
             let id = EntryId::new(last.index.next(), term.max(last.term));
