@@ -26,6 +26,8 @@ pub struct DelaySample {
     pub in_flight_bytes: usize,
     /// The time that the acknowledged bytes have spent in queues.
     pub delay: Duration,
+    /// The rest of their time in flight, which a smaller window would not shorten.
+    pub base_delay: Duration,
 }
 
 impl DelayControl {
@@ -36,7 +38,9 @@ impl DelayControl {
         let target_us = (self.target.as_micros() as u64).max(1);
         let delay_us = sample.delay.as_micros() as u64;
         let next_bytes = if delay_us > target_us {
-            window_bytes.min((sample.in_flight_bytes as u64 * target_us / delay_us) as usize)
+            let ratio = (sample.base_delay + self.target)
+                .div_duration_f64(sample.base_delay + sample.delay);
+            window_bytes.min((sample.in_flight_bytes as f64 * ratio) as usize)
         } else if 2 * sample.in_flight_bytes >= window_bytes {
             window_bytes + (sample.bytes as u64 * (target_us - delay_us) / target_us) as usize
         } else {
@@ -56,7 +60,9 @@ mod tests {
 
     fn after(window_bytes: usize, bytes: usize, delay_ms: usize) -> usize {
         let delay = Duration::from_millis(delay_ms as u64);
-        CONTROL.next_window(window_bytes, DelaySample { bytes, in_flight_bytes: bytes, delay })
+        let base_delay = Duration::ZERO;
+        let sample = DelaySample { bytes, in_flight_bytes: bytes, delay, base_delay };
+        CONTROL.next_window(window_bytes, sample)
     }
 
     #[test]
@@ -67,6 +73,18 @@ mod tests {
                 assert!((90..=110).contains(&(last / bytes_per_ms)), "{last} after {first}");
             }
         }
+    }
+
+    #[test]
+    fn a_window_keeps_the_bytes_that_fill_a_long_link() {
+        // At 100 bytes per millisecond, the link holds 70 kB, and the queue 30 kB.
+        let sample = DelaySample {
+            bytes: 1000,
+            in_flight_bytes: 100_000,
+            delay: Duration::from_millis(300),
+            base_delay: Duration::from_millis(700),
+        };
+        assert_eq!(CONTROL.next_window(100_000, sample), 80_000);
     }
 
     #[test]

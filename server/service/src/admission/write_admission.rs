@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use tenure_store::{Command, KeyCommand, RequestOp, TxnRequest};
+use tokio::time::Instant;
 
 use super::fair_queue::{FairQueue, Permit, Policy};
 use super::memory_budget::Usage;
@@ -93,10 +94,42 @@ impl WriteAdmission {
         if is_shed { Err(self.0.refuse()) } else { Ok(()) }
     }
 
-    /// Waits until a write with this [`cost`] may be proposed.
-    pub(crate) fn admit(&self, cost: usize) -> impl Future<Output = Result<Permit, Error>> {
-        self.0.acquire(cost)
+    /// Waits until a write with this [`cost`] may be proposed. `latency` returns the time that a
+    /// write takes from then on.
+    pub(crate) async fn admit(
+        &self,
+        cost: usize,
+        latency: impl Fn() -> Duration,
+    ) -> Result<Permit, Error> {
+        match self.0.try_acquire(cost) {
+            Some(permit) => Ok(permit),
+            // Boxed, to keep the future small for the usual write that does not wait.
+            None => Box::pin(self.wait(cost, latency)).await,
+        }
     }
+
+    /// Under a lasting overload, the oldest write is always one whose client is about to give up,
+    /// and so none would succeed in time. Such a write therefore lets the others go first. It is
+    /// not rejected, because the queue may be due to a stall that has just ended.
+    async fn wait(&self, cost: usize, latency: impl Fn() -> Duration) -> Result<Permit, Error> {
+        let permit = self.0.acquire(cost).await?;
+        let response_at = Instant::now() + latency() * 3 / 2;
+        if !DEADLINE.try_with(|&deadline| deadline < response_at).unwrap_or(false) {
+            return Ok(permit);
+        }
+        drop(permit);
+        self.0.acquire(cost).await
+    }
+}
+
+tokio::task_local! {
+    /// The time at which the client of the current call gives up.
+    static DEADLINE: Instant;
+}
+
+/// Runs `call`, and tells admission control that its client waits only until `deadline`.
+pub fn with_deadline<F: Future>(deadline: Instant, call: F) -> impl Future<Output = F::Output> {
+    DEADLINE.scope(deadline, call)
 }
 
 #[cfg(test)]
@@ -104,6 +137,37 @@ mod tests {
     use tenure_store::{Compare, Operand, PutRequest, Relation};
 
     use super::*;
+
+    /// Returns the order in which waiting writes are admitted, given their timeouts in seconds. A
+    /// write in flight takes one second.
+    async fn order_of_admission(timeouts: [u64; 3]) -> Vec<u64> {
+        let admission = WriteAdmission::new();
+        admission.0.set_window(1);
+        let blocker = admission.admit(1, Duration::default).await.unwrap();
+        let (sender, mut admitted) = tokio::sync::mpsc::unbounded_channel();
+        for timeout in timeouts {
+            let admission = admission.clone();
+            let sender = sender.clone();
+            let deadline = Instant::now() + Duration::from_secs(timeout);
+            tokio::spawn(with_deadline(deadline, async move {
+                let _permit = admission.admit(1, || Duration::from_secs(1)).await.unwrap();
+                sender.send(timeout).unwrap();
+            }));
+            tokio::task::yield_now().await;
+        }
+        drop((blocker, sender));
+        let mut order = Vec::new();
+        while let Some(timeout) = admitted.recv().await {
+            order.push(timeout);
+        }
+        order
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_would_miss_its_deadline_goes_last_and_is_not_rejected() {
+        assert_eq!(order_of_admission([2, 4, 3]).await, [2, 4, 3]);
+        assert_eq!(order_of_admission([1, 4, 3]).await, [4, 3, 1]);
+    }
 
     #[test]
     fn range_comparisons_add_to_the_cost_of_a_transaction() {

@@ -32,6 +32,8 @@ pub(crate) struct WriteWindow {
     /// The total time so far in which writes have waited for something other than replication, in
     /// microseconds.
     excused_us: AtomicU64,
+    /// The whole time of the write that completed last, in microseconds.
+    latest_us: AtomicU64,
 }
 
 impl WriteWindow {
@@ -42,7 +44,13 @@ impl WriteWindow {
             min_bytes: MIN_BYTES,
             max_bytes: queue.usage().limit,
         };
-        Arc::new(WriteWindow { control, unqueued_us: 0.into(), excused_us: 0.into() })
+        let [unqueued_us, excused_us, latest_us] = Default::default();
+        Arc::new(WriteWindow { control, unqueued_us, excused_us, latest_us })
+    }
+
+    /// The time from the admission of the latest write until its completion.
+    pub(crate) fn latency(&self) -> Duration {
+        Duration::from_micros(self.latest_us.load(Relaxed))
     }
 
     /// Starts timing a write that is about to be proposed.
@@ -72,14 +80,22 @@ pub(crate) struct TimedPermit {
 
 impl Drop for TimedPermit {
     fn drop(&mut self) {
-        let WriteWindow { control, unqueued_us, excused_us } = &*self.window;
-        let explained_us = unqueued_us.load(Relaxed) + excused_us.load(Relaxed) - self.excused_us;
+        let WriteWindow { control, unqueued_us, excused_us, latest_us } = &*self.window;
+        let elapsed = self.began.elapsed();
+        latest_us.store(elapsed.as_micros() as u64, Relaxed);
+        let unqueued_us = unqueued_us.load(Relaxed);
+        let explained_us = unqueued_us + excused_us.load(Relaxed) - self.excused_us;
+        // On a long link, TCP takes a round trip to repair each loss, which is no sign of a queue.
+        let base_delay = Duration::from_micros(unqueued_us);
+        let target = base_delay.clamp(control.target, 3 * control.target);
+        let control = DelayControl { target, ..*control };
         let queue = self.permit.queue();
         let sample = DelaySample {
             bytes: self.permit.cost(),
             // The last write of a batch completes alone, but has not waited alone.
             in_flight_bytes: self.in_flight_bytes.max(queue.usage().used),
-            delay: self.began.elapsed().saturating_sub(Duration::from_micros(explained_us)),
+            delay: elapsed.saturating_sub(Duration::from_micros(explained_us)),
+            base_delay,
         };
         queue.set_window(control.next_window(queue.window(), sample));
     }

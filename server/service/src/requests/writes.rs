@@ -119,7 +119,8 @@ impl Service {
             }
             let arrived = Instant::now();
             let admission = async {
-                self.shared.writes.admit(cost).await.map_err(|error| self.not_admitted(error))
+                let permit = self.shared.writes.admit(cost, || self.shared.write_window.latency());
+                permit.await.map_err(|error| self.not_admitted(error))
             };
             let ((), permit) = tokio::try_join!(biased; self.require_leader(), admission)?;
             let mut proposal = checked?.proposal;

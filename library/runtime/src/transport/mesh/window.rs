@@ -80,6 +80,7 @@ impl SendWindow {
                 bytes: (offset - self.consumed_offset) as usize,
                 in_flight_bytes: self.in_flight_bytes(),
                 delay: round_trip.saturating_sub(self.base_delay),
+                base_delay: self.base_delay,
             };
             self.size_bytes = self.control.next_window(self.size_bytes, sample);
         }
