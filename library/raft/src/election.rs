@@ -306,10 +306,11 @@ impl Node {
     /// message was refused.
     ///
     /// A RequestVote for a leadership transfer is exempt if it comes from a member: the leader
-    /// itself requested that election.
+    /// itself requested that election. So are the requests of the leader, which has stepped down.
     pub(crate) fn refuse_disruptive_vote(&mut self, envelope: &Envelope) -> bool {
         let candidate = envelope.from;
         let reply = match envelope.message {
+            _ if self.leader_id() == Some(candidate) => return false,
             Message::PreVote { proposed_term, .. } => {
                 Message::PreVoteReply { proposed_term, granted: false }
             }
@@ -507,12 +508,13 @@ impl Node {
     }
 
     /// Returns the time at which the leader loses its quorum unless more responses arrive: one
-    /// election timeout after a quorum last responded.
+    /// election timeout, and the grace period, after a quorum last responded.
     fn quorum_deadline(&self, leader: &Leader) -> Time {
         let heard_at =
             leader.reached_by_quorum(self.configuration(), self.id, self.now, |follower| {
                 follower.last_heard
             });
-        heard_at.max(leader.first_responses_at).after(self.options.election_timeout_us)
+        let since = heard_at.max(leader.first_responses_at);
+        since.after(self.options.election_timeout_us).after(self.options.quorum_grace_us)
     }
 }

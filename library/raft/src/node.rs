@@ -17,7 +17,7 @@ use crate::persistence::outbox::Outbox;
 use crate::replication::append::Replication;
 use crate::replication::following::Following;
 use crate::replication::leading::Leading;
-use crate::role::{Follower, LeaderDisk, Role};
+use crate::role::{Follower, Role};
 use crate::snapshot::incoming::IncomingSnapshot;
 use crate::{
     Effect, Entry, EntryId, Envelope, Event, Index, Message, NodeId, Options, Payload, RaftLog,
@@ -271,7 +271,8 @@ impl Node {
         let since = self.outbox.oldest_write().map_or(self.now, |write| write.since);
         let Some(durable_index) = self.outbox.on_persisted(token) else { return };
         if let Role::Leader(leader) = &mut self.role {
-            leader.disk = LeaderDisk::new(self.now.since_us(since));
+            leader.disk.write_us = self.now.since_us(since);
+            leader.disk.write_deadline = Time::NEVER;
         }
         self.log.persisted_index = self.log.persisted_index.max(durable_index);
         self.count_own_vote();

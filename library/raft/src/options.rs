@@ -11,6 +11,9 @@ pub struct Options {
     /// (paper §5.2). It must be much longer than an election takes; otherwise a second election
     /// begins before the first has ended.
     pub election_spread_us: u64,
+    /// The time beyond `election_timeout_us` for which a leader continues without responses from a
+    /// quorum. On a long link, each packet that TCP sends again delays them by a round trip.
+    pub quorum_grace_us: u64,
     /// An optional shorter election timeout for a server that has just started, so that a new or
     /// restarted cluster is available sooner. The server waits between this time and twice this
     /// time. This does not disrupt a healthy leader, because the server begins with a pre-vote
@@ -80,6 +83,7 @@ impl Default for Options {
         Options {
             election_timeout_us: 1_000_000,
             election_spread_us: 1_000_000,
+            quorum_grace_us: 0,
             first_election_timeout_us: None,
             heartbeat_interval_us: 100_000,
             broken_connection_spread_us: 20_000,

@@ -210,10 +210,13 @@ pub(crate) struct LeaderDisk {
     /// The time at which the oldest write in flight counts as stalled. It is `Time::NEVER` until a
     /// quorum without the leader has stored the entries of that write.
     pub(crate) write_deadline: Time,
+    /// The time until which the caller has [postponed](crate::Node::tolerate_stalled_write) that
+    /// deadline.
+    pub(crate) tolerated_until: Time,
 }
 
 impl LeaderDisk {
     pub(crate) fn new(write_us: u64) -> LeaderDisk {
-        LeaderDisk { write_us, write_deadline: Time::NEVER }
+        LeaderDisk { write_us, write_deadline: Time::NEVER, tolerated_until: Time(0) }
     }
 }

@@ -17,6 +17,18 @@ const STALL_FACTOR: u64 = 3;
 const CLOCK_TIMEOUTS: u64 = 20;
 
 impl Node {
+    /// Keeps a leader from stepping down for its pending disk write during the next `duration_us`
+    /// microseconds. Does nothing in other roles.
+    ///
+    /// The followers commit entries without the leader's disk. So call this while no follower could
+    /// lead as well, for a reason that Raft does not know, such as its bandwidth.
+    pub fn tolerate_stalled_write(&mut self, now: Time, duration_us: u64) {
+        self.observe(now);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.disk.tolerated_until = self.now.after(duration_us);
+        }
+    }
+
     /// Whether a disk write has been pending for at least `disk_stall_timeout_us`. If so,
     /// campaigning is pointless, because this server could not persist its own vote.
     pub(crate) fn is_disk_stalled(&self) -> bool {
@@ -55,7 +67,8 @@ impl Node {
         let limit_us = STALL_FACTOR.saturating_mul(leader.disk.write_us);
         let limit_us = limit_us.max(self.options.disk_stall_timeout_us);
         let reading = leader.progress.iter().filter_map(urgent_since).min();
-        reading.map_or(Time::NEVER, |since| since.after(limit_us)).min(leader.disk.write_deadline)
+        let write_deadline = leader.disk.write_deadline.max(leader.disk.tolerated_until);
+        reading.map_or(Time::NEVER, |since| since.after(limit_us)).min(write_deadline)
     }
 
     /// As the leader, stops the cluster clock while nothing is committed, and restarts it

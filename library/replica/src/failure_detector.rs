@@ -5,6 +5,11 @@
 //! regular, a few missing heartbeats are nearly as strong a signal. A suspicion is treated like a
 //! broken connection: it may be wrong, and it leads to an election only if a quorum of members has
 //! independently reached the same conclusion.
+//!
+//! A silent leader may only be paused, and a follower with thin links would be a worse one. So the
+//! detector first *doubts* the leader, which starts the follower's
+//! [bandwidth test](crate::health::bandwidth). Until that has passed, the follower campaigns one
+//! election timeout later.
 
 use tenure_raft::{NodeId, Options, Time};
 
@@ -23,6 +28,10 @@ const LATE_US: u64 = 50_000;
 /// the interval between two messages from the leader.
 #[derive(Clone, Debug)]
 pub(crate) struct FailureDetector {
+    /// The silence after which the leader is doubted, in microseconds.
+    doubt_us: u64,
+    /// The leader that has been doubted, until its next message.
+    doubted: Option<NodeId>,
     /// The minimum silence before the leader is suspected, in microseconds.
     min_silence_us: u64,
     /// The longest election timeout, in microseconds. Longer gaps between the leader's messages
@@ -47,6 +56,8 @@ impl FailureDetector {
         // timeout, because raising that timeout asks for more tolerance.
         let min_silence_us = (options.heartbeat_interval_us * 7 / 2).max(timeout_us / 3);
         FailureDetector {
+            doubt_us: options.heartbeat_interval_us * 2,
+            doubted: None,
             min_silence_us,
             timeout_us,
             leader: None,
@@ -67,6 +78,7 @@ impl FailureDetector {
 
     /// Records that a message from the member `from` has arrived.
     pub(crate) fn on_message(&mut self, now: Time, from: NodeId) {
+        self.doubted.take_if(|doubted| *doubted == from);
         let (heard_at, memory_us) = match &mut self.leader {
             // Members are slow while they replay their logs, which says little about their later
             // behaviour. A silence soon after the start is therefore forgotten quickly, unless it
@@ -84,6 +96,25 @@ impl FailureDetector {
         if silence_us < self.timeout_us && (silence_us >= longest_us || now > until) {
             self.longest = (silence_us, now.after(memory_us).max(until));
         }
+    }
+
+    /// The time at which the leader becomes doubted, unless a message from it arrives first.
+    pub(crate) fn doubt_deadline(&self) -> Time {
+        let undoubted = self.leader.filter(|&(leader, _)| self.doubted != Some(leader));
+        undoubted.map_or(Time::NEVER, |(_, heard_at)| heard_at.after(self.doubt_us))
+    }
+
+    /// Checks that deadline, and returns the leader if it becomes doubted with this call.
+    pub(crate) fn doubt(&mut self, now: Time) -> Option<NodeId> {
+        if now < self.doubt_deadline() {
+            return None;
+        }
+        self.doubted = self.leader.map(|(leader, _)| leader);
+        self.doubted
+    }
+
+    pub(crate) fn is_doubted(&self, leader: NodeId) -> bool {
+        self.doubted == Some(leader)
     }
 
     /// The time at which the leader becomes suspected, unless a message from it arrives first.

@@ -226,6 +226,9 @@ impl Options {
         let election_us = self.election_timeout.as_micros() as u64;
         options.raft.election_timeout_us = election_us / 4 * 3;
         options.raft.election_spread_us = election_us / 4;
+        // A leader of etcd waits for a quorum for up to two election timeouts. Giving up sooner
+        // would cause elections that etcd avoids, and speed up none after a crash.
+        options.raft.quorum_grace_us = 2 * election_us - options.raft.election_timeout_us;
         options.raft.heartbeat_interval_us = self.heartbeat_interval.as_micros() as u64;
         options.raft.first_election_timeout_us =
             self.campaign_at_start.then_some(options.raft.heartbeat_interval_us);

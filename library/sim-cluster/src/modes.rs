@@ -97,6 +97,7 @@ impl ClusterPlan {
             modes.campaign_at_start.then_some(options.raft.heartbeat_interval_us);
         options.spread_leaders = modes.spread_leaders;
         options.raft.distant_follower_us = Some(random.pick(&[0, 2_000]));
+        options.raft.quorum_grace_us = timeout_us * 5 / 3;
         options.bootstrap_timeout_us = timeout_us / 2;
         options.bootstrap_listen_us = timeout_us / 4;
         let relay_after_us = random.pick(&[timeout_us / 20, timeout_us / 2, 2 * timeout_us]);

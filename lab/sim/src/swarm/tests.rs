@@ -14,6 +14,7 @@ const DERIVED: &[&str] = &[
     "disk_stall_timeout_us",
     "forward_repeat_us",
     "heartbeat_interval_us",
+    "quorum_grace_us",
     "read_retry_us",
     // This equals `catch_up_entries`, or is large.
     "other_catch_up_entries",

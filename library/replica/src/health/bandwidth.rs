@@ -1,7 +1,7 @@
 //! Measures whether a follower's links could carry the writes, if it were the leader.
 //!
 //! Small probes pass a thin link or an MTU black hole as fast as a good one, and a follower sends
-//! little else. So while a leader considers giving way, it asks for a *bandwidth test*: each
+//! little else. So before a leader that may be alive is replaced, there is a *bandwidth test*: each
 //! follower sends half a second's worth of the load to the other followers, on the lane for
 //! entries. Those links are otherwise idle, so the test takes nothing from the quorum.
 
@@ -13,7 +13,7 @@ use tenure_raft::{Configuration, NodeId, Quorum, Time};
 /// The time in which the links must deliver a test, and whose load the test has, in microseconds.
 const TEST_US: u64 = 500_000;
 /// The size of a test without load. It spans several packets, like a typical batch of entries.
-const MIN_TEST_BYTES: u32 = 8 << 10;
+pub(crate) const MIN_TEST_BYTES: u32 = 8 << 10;
 /// The size of the largest test.
 pub(crate) const MAX_TEST_BYTES: u32 = 1 << 20;
 /// TCP's initial congestion window (RFC 6928), which doubles with each round trip.
@@ -83,9 +83,14 @@ impl BandwidthTest {
         now > self.deadline().after(VALIDITY_US)
     }
 
-    /// Whether a success of this test says too little about a load that needs a test of `bytes`.
-    pub(crate) fn is_too_small_for(&self, bytes: u32) -> bool {
-        bytes > self.bytes + self.bytes / 4
+    /// Whether this test, with `result`, makes one of `bytes` unnecessary. A success says nothing
+    /// about a larger load, nor a failure about whether the links carry anything.
+    pub(crate) fn answers(&self, bytes: u32, result: Option<bool>) -> bool {
+        match result {
+            Some(true) => bytes <= self.bytes + self.bytes / 4,
+            Some(false) => bytes > MIN_TEST_BYTES || self.bytes == MIN_TEST_BYTES,
+            None => true,
+        }
     }
 
     /// Whether the links from `own` to a quorum, or to all receivers, have carried the test in

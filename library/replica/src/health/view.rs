@@ -24,6 +24,8 @@ pub(crate) struct View<'a> {
     pub(crate) pessimistic: LatencyReport,
     /// The time for which the oldest uncommitted entry has waited, in microseconds.
     pub(crate) commit_delay_us: u64,
+    /// The time for which the leader's log write in flight has been running, in microseconds.
+    pub(crate) running_write_us: u64,
     /// The other voters.
     pub(crate) followers: BTreeMap<NodeId, Follower<'a>>,
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{NodeId, Term, Time};
 
-use super::standings::{Candidate, Standings};
+use super::standings::{Candidate, Standings, at_follower_us};
 use super::types::{AutomaticTransfer, TransferNotice, TransferReason};
 use crate::health::monitor::MARGIN_US;
 
@@ -229,14 +229,15 @@ impl Policy {
             let earlier = self.preferred.get(&candidate.id).filter(|it| it.hold_us == hold_us);
             let since = earlier.map_or(now, |it| it.since);
             self.preferred.insert(candidate.id, Preference { since, last_at: now, hold_us });
-            // The predecessor has carried the load, and a voter without a leader needs one anyway.
-            let needs_test =
-                !matches!(reason, TransferReason::Congested | TransferReason::Connectivity);
+            // A voter without a leader needs one anyway.
+            let needs_test = reason != TransferReason::Connectivity;
             match if needs_test { candidate.carries_load } else { Some(true) } {
                 _ if now.since_us(since) < hold_us => {}
                 Some(true) => due.push((candidate, reason)),
-                Some(false) => self.bar(now, candidate.id, self.strikes(candidate.id) + 1),
-                None => {}
+                Some(false) if !self.is_barred(now, candidate.id) => {
+                    self.bar(now, candidate.id, self.strikes(candidate.id) + 1);
+                }
+                Some(false) | None => {}
             }
         }
         let (target, reason) = due
@@ -266,7 +267,7 @@ impl Policy {
     fn better_predecessor(&self, own: &Standings) -> Option<Candidate> {
         let trial = self.trial?;
         let predecessor = own.candidates.iter().find(|it| it.id == trial.predecessor)?;
-        let expected_us = predecessor.latency_us + trial.queueing_us;
+        let expected_us = at_follower_us(predecessor.latency_us) + trial.queueing_us;
         // Bursts of load delay writes by less than this margin with any leader.
         let limit_us = expected_us + expected_us / 2 + self.election_timeout_us / 2;
         (predecessor.waits_for_leader && own.measured_us? > limit_us).then_some(*predecessor)

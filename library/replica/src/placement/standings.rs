@@ -70,8 +70,14 @@ impl Standings {
 
     /// The time by which writes take longer than the parts explain, in microseconds.
     pub(crate) fn queueing_us(&self) -> u64 {
-        self.measured_us.unwrap_or(0).saturating_sub(self.typical_us)
+        self.measured_us.unwrap_or(0).saturating_sub(at_follower_us(self.typical_us))
     }
+}
+
+/// Returns the latency of a write at a follower, given that at the leader. The way to the leader
+/// and back takes about as long again.
+pub(crate) fn at_follower_us(at_leader_us: u64) -> u64 {
+    2 * at_leader_us
 }
 
 fn candidate(view: &View<'_>, id: NodeId, priority: u32, timeout_us: u64) -> Option<Candidate> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_raft::{Configuration, Event, Index, Node, NodeId, Time};
+use tenure_raft::{Configuration, Entry, Event, Index, Node, NodeId, Time};
 
 use super::shared::Shared;
 use crate::Options;
@@ -138,7 +138,7 @@ impl Health {
         self.load.test_bytes(now)
     }
 
-    /// Begins the bandwidth test that `leader` has asked for, unless a recent one will do.
+    /// Begins a test of whether this member could replace `leader`, unless a recent one will do.
     pub(super) fn test_bandwidth<M: StateMachine>(
         &mut self,
         shared: &mut Shared<M>,
@@ -150,9 +150,7 @@ impl Health {
         let bytes = bytes.min(MAX_TEST_BYTES);
         let is_voter = |id| shared.node.configuration().is_voter(id);
         let is_tested = self.test.as_ref().is_some_and(|test| {
-            let is_outgrown =
-                test.is_too_small_for(bytes) && self.carries_load(shared) == Some(true);
-            !test.has_expired(shared.now) && !is_outgrown
+            !test.has_expired(shared.now) && test.answers(bytes, self.carries_load(shared))
         });
         if is_tested || !is_voter(shared.node.id()) {
             return;
@@ -199,8 +197,12 @@ impl Health {
             && (hard_state.is_some() || !entries.is_empty())
         {
             self.monitor.on_write_began(now);
-            self.load.record(now, entries.iter().map(|entry| entry.size_bytes() as u64).sum());
         }
+    }
+
+    /// Records the load of entries that have been appended to the log, durable or not.
+    pub(super) fn on_appended(&mut self, now: Time, entries: &[Entry]) {
+        self.load.record(now, entries.iter().map(|entry| entry.size_bytes() as u64).sum());
     }
 
     pub(super) fn on_written(&mut self, now: Time) {
@@ -255,6 +257,13 @@ impl Health {
     fn carries_load<M: StateMachine>(&self, shared: &Shared<M>) -> Option<bool> {
         let test = self.test.as_ref().filter(|it| !it.has_expired(shared.now))?;
         test.result(shared.now, shared.node.configuration(), shared.node.id())
+    }
+
+    /// Whether this member's latest bandwidth test has failed, or has not ended.
+    pub(super) fn is_unproven<M: StateMachine>(&self, shared: &Shared<M>) -> bool {
+        let Shared { node, now, .. } = shared;
+        let result = |test: &BandwidthTest| test.result(*now, node.configuration(), node.id());
+        self.test.as_ref().is_some_and(|test| result(test) != Some(true))
     }
 
     /// The time from a write's arrival until it is applied here, in microseconds: that of the
@@ -316,6 +325,7 @@ impl Health {
             optimistic: self.monitor.optimistic(),
             pessimistic: self.monitor.pessimistic(),
             commit_delay_us: node.commit_delay_us(shared.now),
+            running_write_us: self.monitor.running_write_us(shared.now),
             followers: voters.map(|(id, index)| (id, self.follower(shared, id, index))).collect(),
         }
     }

@@ -23,10 +23,14 @@ impl<M: StateMachine> Replica<M> {
             self.peers.end_bootstrap_if_due(&mut self.shared);
         }
         self.peers.follow_leader(&self.shared.node, self.shared.now);
+        if let Some(leader) = self.peers.doubt_leader(self.shared.now) {
+            let bytes = self.health.test_bytes(self.shared.now);
+            self.health.test_bandwidth(&mut self.shared, leader, bytes);
+        }
         if let Some(leader) = self.peers.suspect_leader(self.shared.now) {
             self.on_unreachable(now, leader);
         }
-        if !self.peers.is_bootstrapping() && self.shared.node.next_deadline() <= self.shared.now {
+        if !self.peers.is_bootstrapping() && self.next_raft_deadline() <= self.shared.now {
             self.shared.node.on_time(self.shared.now);
         }
         self.requests.expire(&mut self.shared, |request| self.membership.is_pending(request));
@@ -60,10 +64,15 @@ impl<M: StateMachine> Replica<M> {
     /// Raft's next deadline or, while this member still waits for the other initial members of a
     /// new cluster, the end of that wait.
     fn next_raft_deadline(&self) -> Time {
+        let Shared { node, options, .. } = &self.shared;
         match self.peers.bootstrap_deadline() {
             Some(_) if self.halt.is_some() => Time::NEVER,
             Some(deadline) => deadline,
-            None => self.shared.node.next_deadline(),
+            // Only a follower that could carry the load hurries to replace a silent leader.
+            None if self.peers.doubts_leader(node) && self.health.is_unproven(&self.shared) => {
+                node.next_deadline().after(options.raft.election_timeout_us)
+            }
+            None => node.next_deadline(),
         }
     }
 

@@ -64,10 +64,10 @@ impl Peers {
     }
 
     /// The next time at which this member, as the leader, may have to broadcast the acknowledged
-    /// indexes or, as a follower, will suspect a silent leader.
+    /// indexes or, as a follower, will doubt or suspect a silent leader.
     pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
-        let suspicion =
-            self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline);
+        let detector = self.failure_detector.as_ref();
+        let suspicion = detector.map_or(Time::NEVER, |it| it.deadline().min(it.doubt_deadline()));
         self.acknowledgements.next_deadline(shared).min(suspicion)
     }
 
@@ -353,6 +353,17 @@ impl Peers {
         if let Some(detector) = &mut self.failure_detector {
             detector.follow(now, node.leader_id().filter(|&leader| leader != node.id()));
         }
+    }
+
+    /// Returns the leader if it has now missed a heartbeat, and was not doubted before this call.
+    pub(super) fn doubt_leader(&mut self, now: Time) -> Option<NodeId> {
+        self.failure_detector.as_mut()?.doubt(now)
+    }
+
+    /// Whether `node` has a leader that has been silent since it was doubted.
+    pub(super) fn doubts_leader(&self, node: &Node) -> bool {
+        let detector = self.failure_detector.as_ref();
+        detector.zip(node.leader_id()).is_some_and(|(it, leader)| it.is_doubted(leader))
     }
 
     /// Returns the leader if it has now been silent for too long, and was not suspected before this

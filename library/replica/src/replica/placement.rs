@@ -10,6 +10,7 @@ use tenure_raft::{
 };
 
 use super::shared::Shared;
+use crate::health::bandwidth::MIN_TEST_BYTES;
 use crate::health::report::ProbeId;
 use crate::health::view::View;
 use crate::job::Job;
@@ -32,6 +33,9 @@ const CANDIDACY_DELAY_TIMEOUTS: u64 = 4;
 /// The time that a congested leader's queue gets to drain in a transfer. After an abort, the queue
 /// would only fill again.
 const DRAIN_TIMEOUTS: u64 = 20;
+/// The longest write for which a leader stays if no follower could carry the load. Without its disk
+/// it applies nothing, so that no lease expires, and entries pile up in its memory.
+const MAX_WRITE_TIMEOUTS: u64 = 40;
 
 /// The component of a replica that moves leadership to the right member.
 #[derive(Clone, Debug)]
@@ -42,6 +46,8 @@ pub(super) struct Placement {
     is_shutting_down: bool,
     /// Whether the links with every quorum had begun to stall in this leader's latest round.
     may_be_stalled: bool,
+    /// Whether this leader's log write in flight was slow in its latest round.
+    is_disk_slow: bool,
     /// This member's latest transfer, and the time until which its probes announce it.
     announced: Option<(TransferNotice, Time)>,
     /// The latest transfer that each peer has announced, and the first probe that carried it.
@@ -71,6 +77,7 @@ impl Placement {
             priorities: priorities(node.configuration()),
             is_shutting_down: false,
             may_be_stalled: false,
+            is_disk_slow: false,
             announced: None,
             notices: BTreeMap::new(),
             previous_term: None,
@@ -107,6 +114,7 @@ impl Placement {
     ) -> Option<Decision> {
         let Shared { node, now, options, .. } = shared;
         self.may_be_stalled = view.stalled_us() >= options.raft.election_timeout_us;
+        self.is_disk_slow = view.running_write_us >= options.raft.election_timeout_us / 2;
         // A stall also ends a transfer, whose queue would never drain.
         if let Some(successor) = self.successor_if_stalled(*now, options, view) {
             let transfer = AutomaticTransfer::without_estimates(successor, TransferReason::Stalled);
@@ -124,12 +132,24 @@ impl Placement {
 
     /// Whether the next round's measurements are needed soon.
     pub(super) fn is_undecided(&self, now: Time) -> bool {
-        self.policy.is_undecided(now) || self.is_transferring(now)
+        self.policy.is_undecided(now) || self.is_transferring(now) || self.is_disk_slow
     }
 
-    /// Whether this leader needs to know which of its followers could carry the load.
-    pub(super) fn wants_test(&self) -> bool {
-        self.may_be_stalled || self.policy.has_preference()
+    /// The size of the bandwidth test that this leader needs of its followers, given the size for
+    /// the present load; 0 if it needs none.
+    pub(super) fn test_bytes(&self, load_bytes: u32) -> u32 {
+        if self.may_be_stalled {
+            // Any progress is better than none.
+            MIN_TEST_BYTES
+        } else if self.is_disk_slow || self.policy.has_preference() {
+            load_bytes
+        } else {
+            0
+        }
+    }
+
+    pub(super) fn is_disk_slow(&self) -> bool {
+        self.is_disk_slow
     }
 
     /// Returns the member that should take over, if this leader's entries reach no quorum while
@@ -318,6 +338,15 @@ impl Placement {
     pub(super) fn awaits_successor<M: StateMachine>(&self, shared: &Shared<M>) -> bool {
         self.is_transferring(shared.now) && shared.node.leader_id().is_none()
     }
+}
+
+/// Whether a leader should stay although its disk is stalled, because no follower could carry the
+/// load. The followers commit without that disk.
+pub(super) fn tolerates_own_disk(view: &View<'_>, options: &Options) -> bool {
+    let mut reports = view.followers.values().filter_map(|it| it.report).peekable();
+    view.running_write_us < MAX_WRITE_TIMEOUTS * options.raft.election_timeout_us
+        && reports.peek().is_some()
+        && reports.all(|report| report.carries_load == Some(false))
 }
 
 fn priorities(configuration: &Configuration) -> BTreeMap<NodeId, u32> {

@@ -4,6 +4,7 @@
 use tenure_raft::{NodeId, RoleKind};
 
 use super::Replica;
+use super::placement::tolerates_own_disk;
 use crate::health::report::ProbeId;
 use crate::machine::StateMachine;
 use crate::message::PeerMessage;
@@ -39,13 +40,14 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn probe(&mut self) {
         let shared = &mut self.shared;
-        let wants_test = shared.node.role() == RoleKind::Leader && self.placement.wants_test();
+        let is_leader = shared.node.role() == RoleKind::Leader;
+        let test_bytes = self.placement.test_bytes(self.health.test_bytes(shared.now));
         let probe = PlacementMessage::Probe {
             id: ProbeId { incarnation: shared.identity.incarnation, sent_at: shared.now },
             transfer: self.placement.announced(shared.now),
             longest_wait_us: self.requests.longest_wait_us(),
             applied_index: shared.node.log().last_applied(),
-            test_bytes: if wants_test { self.health.test_bytes(shared.now) } else { 0 },
+            test_bytes: if is_leader { test_bytes } else { 0 },
         };
         shared.broadcast(&PeerMessage::Placement(probe));
     }
@@ -85,7 +87,21 @@ impl<M: StateMachine> Replica<M> {
                     self.requests.on_remote_wait(&self.shared, wait_us);
                 }
                 self.health.on_reply(&self.shared, from, id, report);
+                self.judge_own_disk();
             }
+        }
+    }
+
+    /// As the leader, keeps Raft from stepping down for followers that would serve clients worse.
+    fn judge_own_disk(&mut self) {
+        if !self.placement.is_disk_slow() {
+            return;
+        }
+        let view = self.health.view(&self.shared, self.requests.write_times());
+        if tolerates_own_disk(&view, &self.shared.options) {
+            // This outlasts the repetition of a test, during which there is no result.
+            let duration_us = 3 * self.shared.options.raft.election_timeout_us;
+            self.shared.node.tolerate_stalled_write(self.shared.now, duration_us);
         }
     }
 

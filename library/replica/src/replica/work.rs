@@ -99,7 +99,10 @@ impl<M: StateMachine> Replica<M> {
 
     fn on_effect(&mut self, effect: Effect) {
         match effect {
-            Effect::Persist(write) => self.storage.persist(write),
+            Effect::Persist(write) => {
+                self.health.on_appended(self.shared.now, &write.entries);
+                self.storage.persist(write);
+            }
             Effect::Send(envelope) => self.send_raft(envelope),
             Effect::Apply(entries) => self.on_committed(entries),
             Effect::ReadReady { read, index } => self.requests.on_read_ready(read, index),

@@ -171,3 +171,53 @@ async fn a_stalled_leader_stays_if_nobody_else_can_be_elected() {
     assert_eq!(terms_during(&members[1], 1, 3000, 20_000).await, 0);
     assert!(members[1].leadership().borrow().is_leader);
 }
+
+/// Gives both followers thin uplinks, under a load that they could not carry.
+async fn start_with_thin_followers() -> (Cluster, Vec<Member<Sink>>) {
+    let (cluster, members) = start().await;
+    limit_uplinks(&cluster, 0, THIN);
+    limit_uplinks(&cluster, 2, THIN);
+    terms_during(&members[1], 15, 16_000, 200).await;
+    (cluster, members)
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_followers_that_could_carry_the_load_replace_a_leader_that_pauses() {
+    for are_thin in [true, false] {
+        let (cluster, members) = start_with_thin_followers().await;
+        if !are_thin {
+            cluster.simulation().clear_link_limits();
+        }
+        cluster.machine(1).set_cpu_throttle(Duration::from_millis(800), Duration::from_secs(1));
+        assert_eq!(terms_during(&members[1], 25, 16_000, 200).await == 0, are_thin);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn thin_followers_replace_a_leader_that_stays_silent() {
+    let (cluster, members) = start_with_thin_followers().await;
+    for other in [0, 2] {
+        cluster.simulation().cut(&cluster.machine(1), &cluster.machine(other));
+    }
+    sleep(Duration::from_secs(2)).await;
+    assert!([0, 2].iter().any(|&it| members[it].leadership().borrow().is_leader));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_stays_if_all_links_become_slower_at_once() {
+    let (cluster, members) = start().await;
+    for (from, to) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
+        let [from, to] = [from, to].map(|it| cluster.machine(it));
+        cluster.simulation().set_link_delay(&from, &to, Duration::from_millis(420));
+    }
+    assert_eq!(terms_during(&members[1], 25, 100, 200).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_a_slow_disk_stays_if_no_follower_could_carry_the_load() {
+    let (cluster, members) = start_with_thin_followers().await;
+    cluster.machine(1).set_sync_delay(Duration::from_millis(2500));
+    assert_eq!(terms_during(&members[1], 75, 16_000, 200).await, 0);
+    cluster.simulation().clear_link_limits();
+    assert_eq!(terms_during(&members[1], 75, 16_000, 200).await, 1);
+}

@@ -1,7 +1,8 @@
 //! Checks that a server with a live leader takes part in no other election (thesis §4.2.3): "if a
 //! server receives a RequestVote request within the minimum election timeout of hearing from a
 //! current leader, it does not update its term or grant its vote". So a member that is only
-//! partially connected cannot depose a leader. A transfer of leadership is exempt from this rule.
+//! partially connected cannot depose a leader. A transfer of leadership is exempt from this rule,
+//! and so is the campaign of that leader itself.
 
 use tenure_raft::{Envelope, HardState, Message, NodeId, RoleKind};
 use tenure_replica::PeerMessage;
@@ -53,8 +54,11 @@ impl Checker for Stickiness {
 /// its leader within the minimum election timeout.
 fn is_disturbed_by(member: &MemberView<'_>, envelope: &Envelope, timeout_us: u64) -> bool {
     let node = member.node();
-    let follows =
-        |leader: NodeId| node.role() == RoleKind::Follower && node.leader_id() == Some(leader);
+    let follows = |leader: NodeId| {
+        node.role() == RoleKind::Follower
+            && node.leader_id() == Some(leader)
+            && leader != envelope.from
+    };
     matches!(envelope.message, Message::RequestVote { leadership_transfer: false, .. })
         && member
             .heard_leader

@@ -66,6 +66,7 @@ transcripts! {
     a_read_waits_for_the_announced_entries
     a_read_does_not_wait_for_entries_that_no_quorum_has
     a_refused_candidate_waits_for_a_slow_voter
+    a_leader_that_has_stepped_down_is_not_refused_for_its_own_heartbeats
     a_follower_reads_with_an_index_of_its_leader
     a_heartbeat_of_an_earlier_term_confirms_no_read
     a_new_leader_with_a_committed_log_still_waits_to_change_members

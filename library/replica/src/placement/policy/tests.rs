@@ -117,10 +117,10 @@ fn a_change_of_the_priorities_lifts_all_bars() {
 fn leadership_returns_if_clients_wait_clearly_longer_than_before() {
     for (queueing_ms, measured_ms, expected) in [
         (0, None, None),
-        (0, Some(800), None),
-        (0, Some(801), Some(1)),
-        (1_000, Some(2_000), None),
-        (1_000, Some(2_500), Some(1)),
+        (0, Some(1_100), None),
+        (0, Some(1_101), Some(1)),
+        (1_000, Some(2_600), None),
+        (1_000, Some(2_601), Some(1)),
     ] {
         let mut leader = Leader::on_trial(queueing_ms);
         leader.candidate.is_caught_up = false;
@@ -136,6 +136,16 @@ fn leadership_does_not_return_to_a_member_that_is_slow_itself() {
     leader.candidate.waits_for_leader = false;
     leader.measured_ms = Some(5_000);
     assert_eq!(leader.run(100, 10, 10), None);
+}
+
+#[test]
+fn leadership_does_not_return_to_a_member_whose_links_have_become_thin() {
+    let mut leader = Leader::on_trial(0);
+    leader.candidate.carries_load = Some(false);
+    leader.measured_ms = Some(5_000);
+    assert_eq!(leader.run(100, 10, 10), None);
+    leader.candidate.carries_load = Some(true);
+    assert_eq!(leader.run(100, 10, 10), Some(0));
 }
 
 #[test]
