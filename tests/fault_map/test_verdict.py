@@ -1,6 +1,5 @@
 """The grid, the verdicts and the picture. These cases start no process."""
 
-import fnmatch
 from xml.etree import ElementTree
 
 import pytest
@@ -65,7 +64,7 @@ def test_a_difference_needs_repeats(tenure, etcd, runs):
 
 
 def test_an_exception_covers_only_a_loss_in_its_cell():
-    excepted = "3/bandwidth/mild/all/lasting/large-put"
+    excepted = "3/bandwidth/severe/all/lasting"
     worse = compare([figures(lost_sessions=1)], [figures()])
     assert mark(excepted, worse) == "exception"
     assert mark("3/bandwidth/mild/all/lasting", worse) == "worse"
@@ -88,7 +87,7 @@ def test_the_grid_has_enough_distinct_cells():
 
 
 def test_each_exception_has_a_cell():
-    assert all(fnmatch.filter(NAMES, pattern) for pattern in EXCEPTIONS)
+    assert set(EXCEPTIONS) <= set(NAMES)
 
 
 def test_each_cell_has_its_own_place_in_the_picture():

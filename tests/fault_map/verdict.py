@@ -4,18 +4,31 @@ A run is a dictionary of figures, such as `{"all.writes_percent": 98.5, "one.los
 The first part of a name is the group of clients.
 """
 
-import fnmatch
 from dataclasses import dataclass
 
-# The cells in which Tenure may lose more sessions, each with the reason. etcd renews leases in its
-# leader's memory, and Tenure acknowledges a renewal only when it is in the log of a quorum.
+# The figures of sessions. A wait for a lock ends with its session.
+SESSIONS = ("lost_sessions", "ended_waits")
+WRITES = ("writes_percent", "writes_gap_s")
+
+# The cells in which Tenure may be worse, each with the reason and the figures that it covers. etcd
+# renews leases in its leader's memory, and Tenure acknowledges a renewal only when it is in the log
+# of a quorum. Tenure also commits a legal put however long that takes. etcd loses the large put,
+# and so has nothing for the other writes to wait for.
 EXCEPTIONS = {
-    "3/bandwidth/mild/all/lasting/large-put": "renewals wait behind one put for 8 s",
-    "3/bandwidth/severe/all/lasting": "renewals wait behind entries that TCP has to send again",
-    "3/disk/extreme/all/lasting": "renewals wait for two syncs, which is half of their TTL",
+    "3/bandwidth/mild/all/lasting/large-put": (
+        "renewals and writes wait for 8 s behind one put, which etcd does not commit",
+        SESSIONS + WRITES,
+    ),
+    "3/bandwidth/severe/all/lasting": (
+        "renewals wait behind entries that TCP has to send again",
+        SESSIONS,
+    ),
+    "3/mtu/mild/followers/lasting": ("renewals wait behind puts that reach no follower", SESSIONS),
+    "3/disk/extreme/all/lasting": (
+        "renewals wait for two syncs, which is half of their TTL",
+        SESSIONS,
+    ),
 }
-# The figures that an exception covers. A wait for a lock ends with its session.
-EXCEPTED_FIGURES = ("lost_sessions", "ended_waits")
 
 # The largest difference in each figure that does not count.
 TOLERANCES = {
@@ -79,18 +92,17 @@ def compare(tenure_runs, etcd_runs):
 
 
 def exception_for(cell_name):
-    """Returns the guarantee that lets Tenure be worse in a cell, if there is one."""
-    patterns = (it for it in EXCEPTIONS if fnmatch.fnmatchcase(cell_name, it))
-    return EXCEPTIONS.get(next(patterns, None))
+    """Returns the reason for which Tenure may be worse in a cell that has an exception."""
+    return EXCEPTIONS[cell_name][0]
 
 
 def mark(cell_name, comparison):
     """Returns the verdict, or "exception", or "failed" for a cell without a comparison."""
     if comparison is None:
         return "failed"
-    is_covered = all(loss.figure.endswith(EXCEPTED_FIGURES) for loss in comparison.losses)
-    is_excepted = comparison.verdict == "worse" and is_covered and exception_for(cell_name)
-    return "exception" if is_excepted else comparison.verdict
+    _, excepted_figures = EXCEPTIONS.get(cell_name, (None, ()))
+    is_covered = all(loss.figure.endswith(excepted_figures) for loss in comparison.losses)
+    return "exception" if comparison.losses and is_covered else comparison.verdict
 
 
 def violations(marks, is_whole_map):

@@ -186,6 +186,7 @@ func checkStreams(groups []*group, members []*clientv3.Client) {
 	operations := []clientv3.Op{
 		clientv3.OpGet("/held/", clientv3.WithPrefix()),
 		clientv3.OpPut(watchedKey, "event"),
+		clientv3.OpGet("/large", clientv3.WithCountOnly()),
 	}
 	var outcomes []*outcome
 	for _, g := range groups {
@@ -198,6 +199,7 @@ func checkStreams(groups []*group, members []*clientv3.Client) {
 	}
 	if response := commitAnywhere(members, operations); response != nil {
 		markExpired(groups, (*clientv3.GetResponse)(response.Responses[0].GetResponseRange()))
+		log.Printf("large puts in the store: %d", response.Responses[2].GetResponseRange().Count)
 	}
 	ctx, cancel := context.WithTimeout(background, checkTimeout)
 	defer cancel()

@@ -8,10 +8,14 @@ use tenure_runtime::simulation::SimulatedWorld;
 use tokio::time::sleep;
 
 use super::load::Traffic;
+use crate::cluster::Cluster;
+use crate::faults;
 use crate::faults::impairment::{self, Impairment, Kind, LinkImpairment, Severity, Target};
 use crate::server::Server;
 
 const WARM_UP: Duration = Duration::from_secs(3);
+/// The warm-up in which leader placement has dealt with a distant leader.
+const PLACEMENT_WARM_UP: Duration = Duration::from_secs(8);
 const RECOVERY: Duration = Duration::from_secs(8);
 
 /// One fault in one cluster. Its name is `size/kind/severity/target/timing[/weakness]`.
@@ -97,8 +101,9 @@ impl Cell {
     }
 
     /// Plays the warm-up, the fault and the recovery. The first of `servers` is the leader at the
-    /// start. The fault does not follow leadership, so that the control meets the same one.
-    pub(super) async fn play(self, world: &SimulatedWorld, servers: &[Rc<Server>]) {
+    /// start. The fault's targets are chosen after the warm-up, and do not follow leadership.
+    pub(super) async fn play(self, cluster: &Cluster, servers: &[Rc<Server>]) {
+        let world = &cluster.simulation;
         let (times, seconds) = match self.timing {
             Timing::Moment => (1, 5),
             Timing::Lasting => (1, 20),
@@ -107,9 +112,18 @@ impl Cell {
         };
         let duration = Duration::from_secs(seconds);
         self.leave_only_weakness(world, servers);
+        let is_distant = self.weakness == Some(Weakness::DistantLeader);
+        sleep(if is_distant { PLACEMENT_WARM_UP } else { WARM_UP }).await;
+        let leader = faults::leader(cluster).await.unwrap_or_else(|| servers[0].clone());
+        // A distant member that no longer leads comes last, so that the quorum needs `follower`.
+        let mut ranked = servers.to_vec();
+        ranked.rotate_left(1);
+        ranked.sort_by_key(|server| server.index != leader.index);
         for time in 0..times {
-            sleep(if time == 0 { WARM_UP } else { duration }).await;
-            Impairment::new(self.kind, self.severity).impose(world, servers, self.target);
+            if time > 0 {
+                sleep(duration).await;
+            }
+            Impairment::new(self.kind, self.severity).impose(world, &ranked, self.target);
             sleep(duration).await;
             tracing::info!("fault: ends");
             self.leave_only_weakness(world, servers);

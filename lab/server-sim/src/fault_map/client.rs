@@ -53,6 +53,8 @@ pub(super) struct Client {
     pub(super) watch: Cell<Wait>,
     pub(super) lock_wait: Cell<Wait>,
     lease: i64,
+    /// The wait's lease. It outlasts the run, so that a lost session is not also an ended wait.
+    waiter_lease: i64,
 }
 
 impl Client {
@@ -63,9 +65,8 @@ impl Client {
         endpoints: &[usize],
     ) -> Result<Rc<Client>, Status> {
         let channel = Channel::connect(host, endpoints).await;
-        let request = LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 };
-        let lease: LeaseGrantResponse =
-            channel.call("etcdserverpb.Lease/LeaseGrant", &request, Retry::Read, TTL).await?;
+        let waiter_lease = grant(&channel, NO_LIMIT).await?;
+        let lease = grant(&channel, TTL).await?;
         let client = Rc::new(Client {
             name,
             channel,
@@ -74,9 +75,10 @@ impl Client {
             session_lost_at: None.into(),
             watch: Wait::Pending.into(),
             lock_wait: Wait::Pending.into(),
-            lease: lease.id,
+            lease,
+            waiter_lease,
         });
-        client.lock(&client.name).await?;
+        client.lock(&client.name, lease).await?;
         spawn_local(client.clone().keep_session());
         spawn_local(client.clone().keep_watching());
         Ok(client)
@@ -84,7 +86,7 @@ impl Client {
 
     /// Waits for the lock that `holder` has taken.
     pub(super) async fn wait_for_lock(self: Rc<Self>, holder: Rc<Client>) {
-        let result = self.lock(&holder.name).await;
+        let result = self.lock(&holder.name, self.waiter_lease).await;
         self.lock_wait.set(self.outcome("wait for a lock", result));
     }
 
@@ -93,8 +95,8 @@ impl Client {
         format!("locks/{}/{:x}", self.name, self.lease)
     }
 
-    async fn lock(&self, name: &str) -> Result<(), Status> {
-        let request = LockRequest { name: format!("locks/{name}").into(), lease: self.lease };
+    async fn lock(&self, name: &str, lease: i64) -> Result<(), Status> {
+        let request = LockRequest { name: format!("locks/{name}").into(), lease };
         let method = "v3lockpb.Lock/Lock";
         self.channel.call::<LockResponse>(method, &request, Retry::Write, NO_LIMIT).await.map(drop)
     }
@@ -189,4 +191,10 @@ impl Client {
             }
         }
     }
+}
+
+async fn grant(channel: &Channel, ttl: Duration) -> Result<i64, Status> {
+    let request = LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 };
+    let response = channel.call("etcdserverpb.Lease/LeaseGrant", &request, Retry::Read, TTL).await;
+    response.map(|it: LeaseGrantResponse| it.id)
 }

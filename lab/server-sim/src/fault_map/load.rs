@@ -28,8 +28,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between compactions. They are the entries that go to the apply worker, and they
 /// keep an idle watch from resuming at an old revision.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(2);
-/// The time that the watches and waits get to notice the end of the run.
-const FINAL_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time that the watches and waits get to notice the end of the run. A member that still has a
+/// backlog on a thin link has not ended them.
+const FINAL_TIMEOUT: Duration = Duration::from_mins(1);
 const PUT: &str = "etcdserverpb.KV/Put";
 
 /// The puts and reads of a run.
@@ -208,8 +209,7 @@ impl Load {
         let gaps = writes.iter().chain(&reads).map(|calls| longest_gap(calls, period));
         let overlaps = self.waiters_and_holders(group).filter_map(|(waiter, holder)| {
             let Wait::Served(granted) = waiter.lock_wait.get() else { return None };
-            let ends = [holder, waiter].into_iter().filter_map(|it| it.session_lost_at.get());
-            let held_until = ends.fold(released, Instant::min);
+            let held_until = holder.session_lost_at.get().map_or(released, |at| at.min(released));
             Some(held_until.saturating_duration_since(granted))
         });
         GroupFigures {

@@ -77,6 +77,6 @@ async fn script(cluster: Rc<Cluster>, cell: Cell, is_control: bool) -> Figures {
     });
     let (servers, load) =
         cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "clients start", start).await;
-    let faults = cell.play(&cluster.simulation, &servers);
+    let faults = cell.play(&cluster, &servers);
     Box::pin(load.run(cell.traffic(), cluster.split_random(), faults)).await
 }

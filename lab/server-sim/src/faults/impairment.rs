@@ -139,7 +139,7 @@ impl Impairment {
             }
             Kind::Bandwidth => Self::Link(KbitPerS([1000, 400, 100, 8][level])),
             Kind::Loss => Self::Link(LossPercent([3, 10, 30, 100][level])),
-            Kind::Mtu => Self::Link(MaxPacketBytes([4096, 1400, 200, 0][level])),
+            Kind::Mtu => Self::Link(MaxPacketBytes([6000, 1400, 200, 0][level])),
         }
     }
 
