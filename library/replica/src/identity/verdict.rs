@@ -240,12 +240,15 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
 /// Whether `peer` has another history, and no standing to declare this member removed. It may
 /// belong to a recovery drill on a copy of the cluster's data, which looks like a real recovery.
 fn lacks_standing(own: &Hello, data: OwnData<'_>, peer: &Hello) -> bool {
-    let has_other_history =
-        matches!(own.history.compare(&peer.history), Relation::ReplacedBy | Relation::Unrelated);
     // If this member had been forced, it would have the new history. So its copy was.
     let is_from_own_copy =
         peer.history.forced_by == Some(own.from) && own.history.forced_by != Some(own.from);
-    has_other_history && (data.serves_without_peer || is_from_own_copy)
+    match own.history.compare(&peer.history) {
+        Relation::ReplacedBy => data.serves_without_peer || is_from_own_copy,
+        // The forced member had other data. A founder that is wiped gets the same id again.
+        Relation::Unrelated => data.serves_without_peer,
+        _ => false,
+    }
 }
 
 /// Returns the verdict for a peer whose word counts.

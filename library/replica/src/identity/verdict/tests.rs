@@ -161,6 +161,17 @@ fn history_mismatch_stops_only_an_accidental_or_superseded_cluster() {
 }
 
 #[test]
+fn a_history_that_was_forced_with_the_own_id_stops_only_a_member_with_other_data() {
+    let (own, peer) = pair(HistoryId::new(5), HistoryId::new(6));
+    let forced_from = |earlier: &Hello| Hello {
+        history: earlier.history.forced(HistoryId::from_random(1), own.from),
+        ..peer.clone()
+    };
+    assert_eq!(judge(&own, ESTABLISHED, &forced_from(&own)), Refuse(Mismatch::History));
+    assert_eq!(judge(&own, ESTABLISHED, &forced_from(&peer)), Stop(IdentityFault::Removed(id(2))));
+}
+
+#[test]
 fn a_founder_stops_if_another_history_has_another_member_at_its_address() {
     let own = hello(1, 2, HistoryId::new(5));
     let peer = hello(2, 3, HistoryId::new(6));
