@@ -16,6 +16,11 @@ pub(crate) fn is_leader_stream(path: &str) -> bool {
     matches!(path, WATCH_STREAM | KEEP_ALIVE | "/v3electionpb.Election/Observe")
 }
 
+/// Whether `path` names a method that may write keys.
+pub(crate) fn is_key_write(path: &str) -> bool {
+    matches!(path.strip_prefix("/etcdserverpb.KV/"), Some("Put" | "DeleteRange" | "Txn"))
+}
+
 /// The access rule of a method: the callers that may use it while authentication is enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Rule {

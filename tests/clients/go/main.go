@@ -362,6 +362,10 @@ func checkCutOff() {
 	responses := client.Watch(ctx, "cut/", clientv3.WithPrefix())
 	expectEvent := func(key string) {
 		response := <-responses
+		// A member tells each watch its revision before it ends the stream.
+		for response.IsProgressNotify() {
+			response = <-responses
+		}
 		expect(len(response.Events) == 1 && string(response.Events[0].Kv.Key) == key, "%v: %v", response, response.Err())
 	}
 	var longest time.Duration

@@ -19,7 +19,7 @@ use tonic_health::server::HealthReporter;
 
 use crate::grpc::cancellation::{call_timeout, requires_leader};
 use crate::grpc::response_body::Call;
-use crate::methods::is_leader_stream;
+use crate::methods::{is_key_write, is_leader_stream};
 
 /// The delay of an HTTP/2 handshake. It is longer than the 250 ms after which gRPC's `pick_first`
 /// tries the next address, and shorter than the timeouts of etcdctl and of probes.
@@ -33,6 +33,9 @@ const MAX_REFUSAL_DELAY: Duration = Duration::from_secs(7);
 /// The longest delay of a refusal that ends during the next handshake, so that a client with other
 /// endpoints makes its next attempt at one of them.
 const SHORT_REFUSAL_DELAY: Duration = Duration::from_millis(400);
+/// The longest delay of the refusal of a write. On etcd, the Go client does not repeat a write that
+/// has timed out, so its 100 attempts need to last for only one request timeout.
+const WRITE_REFUSAL_DELAY: Duration = Duration::from_millis(70);
 
 /// Whether the member now closes and delays connections. A read replica never does, because that
 /// would slow down the serializable reads for which it exists.
@@ -44,6 +47,7 @@ pub(super) fn drains_connections(service: &Service) -> bool {
 pub(super) struct Refusal {
     form: Form,
     deadline: Option<Instant>,
+    max_delay: Duration,
 }
 
 /// The form in which a client is told that its call was not executed.
@@ -71,7 +75,9 @@ impl Refusal {
         let is_retried = form == Form::RetriedByGo || user_agent(headers).starts_with(OWN_CLIENTS);
         let is_harmless = is_retried && !is_leader_stream(path);
         let deadline = call_timeout(headers).and_then(|it| Instant::now().checked_add(it));
-        (is_harmless || fitness.draining() == Draining::All).then_some(Refusal { form, deadline })
+        let max_delay = if is_key_write(path) { WRITE_REFUSAL_DELAY } else { MAX_REFUSAL_DELAY };
+        let refusal = Refusal { form, deadline, max_delay };
+        (is_harmless || fitness.draining() == Draining::All).then_some(refusal)
     }
 
     /// The time that is left until the call's deadline.
@@ -98,8 +104,8 @@ impl Refusal {
                 go_away.closed().await;
             }
             if form == Form::RetriedByGo {
-                let remaining = self.patience();
-                let _ = timeout(delay(outage, remaining), service.fitness().drain_ends()).await;
+                let delay = delay(outage, self.patience()).min(self.max_delay);
+                let _ = timeout(delay, service.fitness().drain_ends()).await;
             }
             Ok(form.convert(response))
         })
