@@ -80,7 +80,8 @@ impl SendWindow {
                 bytes: (offset - self.consumed_offset) as usize,
                 in_flight_bytes: self.in_flight_bytes(),
                 delay: round_trip.saturating_sub(self.base_delay),
-                base_delay: self.base_delay,
+                // To yield quickly, a tunnel also gives up the bytes that only fill the path.
+                base_delay: Duration::ZERO,
             };
             self.size_bytes = self.control.next_window(self.size_bytes, sample);
         }
