@@ -47,6 +47,8 @@ pub(crate) struct Monitor {
     disk: Window,
     /// The start of the log write in flight.
     write_began: Option<Time>,
+    /// The end of the log worker's latest job other than a write.
+    other_job_ended: Time,
     /// The fastest log write of this round, which depends least on the size of the writes.
     fastest_write_us: Option<u64>,
 }
@@ -79,6 +81,7 @@ impl Monitor {
             // In an idle cluster, nothing would replace the slow writes of a start.
             disk: Window::ZEROS,
             write_began: None,
+            other_job_ended: now,
             fastest_write_us: None,
         }
     }
@@ -100,7 +103,7 @@ impl Monitor {
         self.links.retain(|_, link| now.since_us(link.probed_at) < expiry_us);
 
         // A write that is still running counts as soon as it is known to be slow.
-        let running_us = self.write_began.map(|began| now.since_us(began));
+        let running_us = self.write_began.map(|began| self.disk_time_us(now, began));
         let overdue_us = running_us.filter(|&us| us > self.disk.median().into());
         let write_us = self.fastest_write_us.take().or(overdue_us);
         if let Some(write_us) = write_us {
@@ -177,8 +180,18 @@ impl Monitor {
     pub(crate) fn on_written(&mut self, now: Time) {
         if let Some(began) = self.write_began.take() {
             let fastest_us = self.fastest_write_us.unwrap_or(u64::MAX);
-            self.fastest_write_us = Some(fastest_us.min(now.since_us(began)));
+            self.fastest_write_us = Some(fastest_us.min(self.disk_time_us(now, began)));
         }
+    }
+
+    pub(crate) fn on_other_job_done(&mut self, now: Time) {
+        self.other_job_ended = now;
+    }
+
+    /// The time that the disk has spent on a write, without its wait behind other jobs. Most of
+    /// those are a leader's reads, which would delay a successor too.
+    fn disk_time_us(&self, now: Time, began: Time) -> u64 {
+        now.since_us(began.max(self.other_job_ended))
     }
 
     // ---- Estimates ------------------------------------------------------------------------------
@@ -302,6 +315,19 @@ mod tests {
         assert_eq!(parts(after(20_000, 0, 80_000)), [0, 0, 0]);
         assert_eq!(parts(after(20_000, 20_000, 80_000)), [0, 0, 20_000]);
         assert_eq!(parts(after(0, 0, 80_000)), [80_000, 80_000, 0]);
+    }
+
+    #[test]
+    fn a_wait_behind_other_jobs_is_not_mistaken_for_a_slow_disk() {
+        let mut monitor = Monitor::new(Time(0), 0, 750_000);
+        for _ in 0..20 {
+            let now = monitor.next_round();
+            monitor.begin_round(now);
+            monitor.on_write_began(now);
+            monitor.on_other_job_done(now.after(40_000));
+            monitor.on_written(now.after(60_000));
+        }
+        assert_eq!(monitor.typical().disk_us, 20_000);
     }
 
     #[test]

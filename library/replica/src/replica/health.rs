@@ -12,7 +12,7 @@ use crate::health::monitor::Monitor;
 use crate::health::report::{LatencyReport, ProbeId};
 use crate::health::view::{Follower, View};
 use crate::job::Job;
-use crate::log::job::LogJob;
+use crate::log::job::{LogDone, LogJob};
 use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 use crate::placement::types::{LeaderPlacement, PlacementMessage};
@@ -205,9 +205,16 @@ impl Health {
         self.load.record(now, entries.iter().map(|entry| entry.size_bytes() as u64).sum());
     }
 
-    pub(super) fn on_written(&mut self, now: Time) {
-        self.monitor.on_written(now);
-        self.on_received(now);
+    pub(super) fn on_log_done(&mut self, now: Time, done: &LogDone) {
+        match done {
+            LogDone::Written(_) => {
+                self.monitor.on_written(now);
+                self.on_received(now);
+            }
+            // This is not the result of a job.
+            LogDone::Space { .. } => {}
+            _ => self.monitor.on_other_job_done(now),
+        }
     }
 
     pub(super) fn on_scheduling_delay(&mut self, delay_us: u64) {

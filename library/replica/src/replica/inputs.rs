@@ -323,9 +323,9 @@ impl<M: StateMachine> Replica<M> {
     /// Handles the result of a job of the log worker.
     pub fn on_log_done(&mut self, now: Time, done: LogDone) {
         self.shared.observe(now);
+        self.health.on_log_done(self.shared.now, &done);
         match done {
             LogDone::Written(token) => {
-                self.health.on_written(self.shared.now);
                 for envelope in self.storage.on_written(token) {
                     self.send_raft(envelope);
                 }
