@@ -64,16 +64,26 @@ impl<M: StateMachine> Replica<M> {
     /// Raft's next deadline or, while this member still waits for the other initial members of a
     /// new cluster, the end of that wait.
     fn next_raft_deadline(&self) -> Time {
-        let Shared { node, options, .. } = &self.shared;
         match self.peers.bootstrap_deadline() {
             Some(_) if self.halt.is_some() => Time::NEVER,
             Some(deadline) => deadline,
-            // Only a follower that could carry the load hurries to replace a silent leader.
-            None if self.peers.doubts_leader(node) && self.health.is_unproven(&self.shared) => {
-                node.next_deadline().after(options.raft.election_timeout_us)
-            }
-            None => node.next_deadline(),
+            None => self.postponed(self.shared.node.next_deadline()),
         }
+    }
+
+    /// Postpones a follower's election `deadline` by up to one election timeout, if an election is
+    /// likely to do harm. Returns any other deadline of Raft unchanged.
+    fn postponed(&self, deadline: Time) -> Time {
+        let Shared { node, options, .. } = &self.shared;
+        let timeout_us = options.raft.election_timeout_us;
+        let latest = deadline.after(timeout_us);
+        // Only a follower that could carry the load hurries to replace a silent leader.
+        if self.peers.doubts_leader(node) && self.health.is_unproven(&self.shared) {
+            return latest;
+        }
+        // A large message can fill a router's queue, which then drops the heartbeats.
+        let received_at = self.peers.received_part_at(node);
+        received_at.map_or(deadline, |at| at.after(timeout_us).clamp(deadline, latest))
     }
 
     // ---- Peers ----------------------------------------------------------------------------------
@@ -264,6 +274,7 @@ impl<M: StateMachine> Replica<M> {
         self.health.on_forward_bytes(self.shared.now, peer);
         if self.shared.node.leader_id() == Some(peer) {
             self.health.on_received(self.shared.now);
+            self.peers.on_receiving(self.shared.now, peer);
         }
     }
 
@@ -272,6 +283,7 @@ impl<M: StateMachine> Replica<M> {
         self.shared.observe(now);
         self.peers.update_pins(&self.shared.node);
         self.shared.node.on_unreachable(self.shared.now, peer);
+        self.peers.on_unreachable(peer);
         self.placement.on_unreachable(peer);
         if self.shared.node.leader_id() == Some(peer) {
             self.requests.on_leader_unreachable();

@@ -37,6 +37,9 @@ pub(super) struct Peers {
     failure_detector: Option<FailureDetector>,
     /// The number of times that the failure detector has suspected a leader.
     suspicions: u64,
+    /// The leader from which a part of a large message last arrived, and the time of that. `None`
+    /// once that leader is unreachable.
+    receiving: Option<(NodeId, Time)>,
 }
 
 impl Peers {
@@ -55,6 +58,7 @@ impl Peers {
                 .suspect_silent_leader
                 .then(|| FailureDetector::new(&options.raft)),
             suspicions: 0,
+            receiving: None,
         }
     }
 
@@ -346,6 +350,20 @@ impl Peers {
         if let Some(detector) = &mut self.failure_detector {
             detector.on_message(now, from);
         }
+    }
+
+    /// Records that a part of a large message from `leader` has arrived.
+    pub(super) fn on_receiving(&mut self, now: Time, leader: NodeId) {
+        self.receiving = Some((leader, now));
+    }
+
+    pub(super) fn on_unreachable(&mut self, peer: NodeId) {
+        self.receiving.take_if(|&mut (leader, _)| leader == peer);
+    }
+
+    /// The time at which a part of a large message from the leader of `node` last arrived.
+    pub(super) fn received_part_at(&self, node: &Node) -> Option<Time> {
+        self.receiving.filter(|&(leader, _)| node.leader_id() == Some(leader)).map(|(_, at)| at)
     }
 
     /// Makes the failure detector monitor the current leader, unless this member leads.

@@ -33,6 +33,30 @@ fn m7_a_write_at_any_member_is_read_at_every_member() {
     cluster.assert_equal_states();
 }
 
+#[test]
+fn parts_of_a_large_message_postpone_an_election_by_up_to_one_timeout() {
+    let options = Options::default();
+    let timeout_us = options.raft.election_timeout_us;
+    let spread_us = options.raft.election_spread_us;
+    let heartbeat_us = options.raft.heartbeat_interval_us;
+    let mut cluster = Cluster::new(options);
+    let leader = cluster.await_leader();
+    cluster.run_for(timeout_us);
+    let term = cluster.replica(leader).node().current_term();
+    let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    cluster.cut_off(leader);
+    let began = cluster.now();
+    while followers.iter().all(|&at| cluster.replica(at).node().current_term() == term) {
+        let now = cluster.now();
+        assert!(now.since_us(began) < 3 * timeout_us + spread_us, "there is no election");
+        for at in followers {
+            cluster.replica_mut(at).on_receiving(now, id(leader));
+        }
+        cluster.tick();
+    }
+    assert!(cluster.now().since_us(began) + heartbeat_us >= 2 * timeout_us);
+}
+
 /// Applying a transaction does not build its response, on any member or in a replay after a
 /// restart; a response is built only while it is sent to the client.
 ///
