@@ -34,8 +34,8 @@ const MAX_REFUSAL_DELAY: Duration = Duration::from_secs(7);
 /// endpoints makes its next attempt at one of them.
 const SHORT_REFUSAL_DELAY: Duration = Duration::from_millis(400);
 /// The longest delay of the refusal of a write. On etcd, the Go client does not repeat a write that
-/// has timed out, so its 100 attempts need to last for only one request timeout.
-const WRITE_REFUSAL_DELAY: Duration = Duration::from_millis(70);
+/// has timed out, so its 100 attempts need only outlast one request timeout.
+const WRITE_REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Whether the member now closes and delays connections. A read replica never does, because that
 /// would slow down the serializable reads for which it exists.
