@@ -68,6 +68,7 @@ pub(crate) fn parse_latency_reply(reply: pb::LatencyReply) -> Result<PeerMessage
             round_trips_us: round_trips.collect::<Result<_, _>>()?,
             disk_us: reply.disk_us,
             scheduling_us: reply.scheduling_us,
+            high_scheduling_us: reply.high_scheduling_us,
             can_lead: reply.can_lead,
             idle_us: reply.idle_us,
             write_us: reply.write_us,

@@ -35,6 +35,7 @@ pub(crate) fn placement(message: &PlacementMessage) -> pb::frame::Body {
                 round_trips_us: report.round_trips_us.iter().map(|&(_, us)| us).collect(),
                 disk_us: report.disk_us,
                 scheduling_us: report.scheduling_us,
+                high_scheduling_us: report.high_scheduling_us,
                 can_lead: report.can_lead,
                 idle_us: report.idle_us,
                 write_us: report.write_us,

@@ -1141,6 +1141,9 @@ pub struct LatencyReply {
     pub write_us: ::core::option::Option<u32>,
     #[prost(enumeration = "latency_reply::BandwidthTest", tag = "11")]
     pub bandwidth_test: i32,
+    /// The upper quartile of the samples whose median is `scheduling_us`; 0 from version 0.1.0.
+    #[prost(uint32, tag = "12")]
+    pub high_scheduling_us: u32,
 }
 /// Nested message and enum types in `LatencyReply`.
 pub mod latency_reply {

@@ -307,6 +307,7 @@ fn any_placement() -> impl Strategy<Value = PeerMessage> {
                         round_trips_us,
                         disk_us,
                         scheduling_us,
+                        high_scheduling_us: scheduling_us ^ disk_us,
                         can_lead,
                         idle_us,
                         write_us,

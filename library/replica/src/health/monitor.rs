@@ -277,6 +277,7 @@ impl Monitor {
             round_trips_us: links.map(|(&id, link)| (id, estimate(&link.round_trips))).collect(),
             disk_us: estimate(&self.disk),
             scheduling_us,
+            high_scheduling_us: self.scheduling.high(),
             can_lead: false,
             idle_us: None,
             write_us: None,

@@ -20,6 +20,8 @@ pub struct LatencyReport {
     pub disk_us: u32,
     /// The time for which a runnable thread waits for a CPU.
     pub scheduling_us: u32,
+    /// The upper quartile of that time; 0 if the member does not report it.
+    pub high_scheduling_us: u32,
     /// Whether the member accepts automatic transfers, keeps up with applying, and has disk space.
     pub can_lead: bool,
     /// The time since the member last received any bytes of an entry or a snapshot; `None` while

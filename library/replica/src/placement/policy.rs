@@ -285,7 +285,7 @@ impl Policy {
         let accepted_us = self.choice.map_or(0, |choice| choice.latency_us);
         if !is_comparable(candidate.latency_us, best_us) {
             None
-        } else if is_clearly_slower(own.optimistic_us, candidate.latency_us.max(accepted_us)) {
+        } else if is_clearly_slower(own.optimistic_us, candidate.pessimistic_us.max(accepted_us)) {
             Some(own.cause)
         } else {
             let is_outranked = candidate.priority > own.priority && self.choice.is_none();

@@ -3,6 +3,7 @@
 use tenure_raft::NodeId;
 
 use super::types::TransferReason;
+use crate::health::report::LatencyReport;
 use crate::health::view::{Part, View, largest_part};
 
 /// The leader's estimates in one round. Latencies are those of a write, in microseconds.
@@ -27,6 +28,9 @@ pub(crate) struct Candidate {
     pub(crate) priority: u32,
     /// The predicted latency with this member as the leader.
     pub(crate) latency_us: u64,
+    /// The same with the upper quartile of its scheduling delay. A sample hits a pause at a random
+    /// moment, so the medians of equally throttled members can differ widely for seconds.
+    pub(crate) pessimistic_us: u64,
     /// The number of voters that the candidate reaches, and the leader does not.
     pub(crate) additional_voters: usize,
     /// Whether the candidate could take over at once.
@@ -93,10 +97,13 @@ fn candidate(view: &View<'_>, id: NodeId, priority: u32, timeout_us: u64) -> Opt
             additional_voters += 1;
         }
     }
+    let scheduling_us = report.scheduling_us.max(report.high_scheduling_us);
     Some(Candidate {
         id,
         priority,
         latency_us: view.predicted_us(id, report)?,
+        pessimistic_us: view
+            .predicted_us(id, &LatencyReport { scheduling_us, ..report.clone() })?,
         additional_voters,
         is_caught_up: follower.is_caught_up,
         carries_load: report.carries_load,

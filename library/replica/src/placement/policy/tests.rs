@@ -21,6 +21,7 @@ impl Leader {
             id: OTHER,
             priority: candidate_priority,
             latency_us: 0,
+            pessimistic_us: 0,
             additional_voters: 0,
             is_caught_up: true,
             carries_load: Some(true),
@@ -49,7 +50,11 @@ impl Leader {
             pessimistic_us: own_ms * 1_000,
             cause: SLOW,
             measured_us: self.measured_ms.map(|ms| ms * 1_000),
-            candidates: vec![Candidate { latency_us: candidate_ms * 1_000, ..self.candidate }],
+            candidates: vec![Candidate {
+                latency_us: candidate_ms * 1_000,
+                pessimistic_us: self.candidate.pessimistic_us.max(candidate_ms * 1_000),
+                ..self.candidate
+            }],
         };
         (0..4 * seconds).find_map(|round| {
             self.now = self.now.after(ROUND_US);
@@ -59,6 +64,14 @@ impl Leader {
             Some(round / 4)
         })
     }
+}
+
+#[test]
+fn a_candidate_whose_samples_are_often_as_slow_is_not_faster() {
+    let mut leader = Leader::new(0);
+    leader.candidate.pessimistic_us = 150_000;
+    assert_eq!(leader.run(100, 150, 50), None);
+    assert_eq!(leader.run(100, 400, 50), Some(2));
 }
 
 #[test]
