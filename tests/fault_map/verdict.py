@@ -12,7 +12,7 @@ WRITES = ("writes_percent", "writes_gap_s")
 
 # The cells in which Tenure may be worse, each with the reason and the figures that it covers. etcd
 # renews leases in its leader's memory, and Tenure acknowledges a renewal only when it is in the log
-# of a quorum. Tenure also commits a legal put however long that takes. etcd loses the large put,
+# of a quorum. Tenure also keeps its leader during one large put. etcd usually loses that put,
 # and so has nothing for the other writes to wait for.
 EXCEPTIONS = {
     "3/bandwidth/mild/all/lasting/large-put": (
