@@ -15,6 +15,7 @@ use tenure_peer::{
 use tenure_raft::NodeId;
 use tokio::io::ReadBuf;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::links::{ConnectionId, Links, Routes};
 use super::window::{self, SendWindow};
@@ -258,6 +259,11 @@ impl Router {
             self.send(id, report);
         }
         Poll::Ready(())
+    }
+
+    /// Returns the time until which an open tunnel must not write, if it is in a pause.
+    pub(super) fn paused_until(&self, id: TunnelId) -> Option<Instant> {
+        self.ends.get(&id).filter(|end| !end.is_closed)?.window.paused_until()
     }
 
     /// Sends as much of `data` as fits into one packet and the window, and returns its size.

@@ -135,9 +135,40 @@ async fn the_window_grows_while_the_path_is_idle_and_shrinks_behind_a_queue() {
             now(far.read_exact(&mut read)).unwrap().unwrap();
             assert_eq!(read, vec![round; bytes]);
             chain.settle();
+            tokio::time::advance(Duration::from_secs(1)).await;
         }
         assert_eq!(bytes, last_bytes);
     }
+}
+
+/// Returns the share of the time for which a tunnel with an endless supply of data occupies a link
+/// that needs `byte_time` for each byte.
+async fn share_of_link(byte_time: Duration) -> f64 {
+    let mut chain = Chain::new();
+    let [mut near, mut far] = chain.tunnel();
+    let data = vec![0; MAX_PACKET_BYTES];
+    let began = tokio::time::Instant::now();
+    let mut busy = Duration::ZERO;
+    for round in 0..50 {
+        // The first byte measures the round trip of the idle path.
+        let bytes = near.write(if round == 0 { &data[..1] } else { &data }).await.unwrap();
+        chain.settle();
+        let transmission = byte_time * bytes as u32;
+        tokio::time::advance(transmission).await;
+        busy += transmission;
+        now(far.read_exact(&mut vec![0; bytes])).unwrap().unwrap();
+        chain.settle();
+    }
+    busy.div_duration_f64(began.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tunnel_leaves_most_of_a_thin_link_to_others_and_never_pauses_on_a_fast_one() {
+    // The links carry 400 kbit/s and 100 Mbit/s.
+    let thin = share_of_link(Duration::from_micros(20)).await;
+    assert!((0.3..0.37).contains(&thin), "{thin}");
+    let fast = share_of_link(Duration::from_nanos(80)).await;
+    assert!(fast > 0.99, "{fast}");
 }
 
 #[test]

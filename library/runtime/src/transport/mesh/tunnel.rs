@@ -2,10 +2,11 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use tenure_raft::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep_until};
 
 use super::router::{SharedRouter, TunnelId};
 
@@ -14,11 +15,13 @@ use super::router::{SharedRouter, TunnelId};
 pub(crate) struct Tunnel {
     router: SharedRouter,
     id: TunnelId,
+    /// The timer of the pause that a write waits for.
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl Tunnel {
     pub(super) fn new(router: SharedRouter, id: TunnelId) -> Tunnel {
-        Tunnel { router, id }
+        Tunnel { router, id, pause: None }
     }
 
     /// The member at the other end, according to the relay.
@@ -43,10 +46,15 @@ impl AsyncRead for Tunnel {
 
 impl AsyncWrite for Tunnel {
     fn poll_write(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
+        let paused_until = self.router.lock().paused_until(self.id);
+        self.pause = paused_until.map(|time| Box::pin(sleep_until(time)));
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(context));
+        }
         self.router.lock().write(self.id, data, context.waker())
     }
 

@@ -1,7 +1,9 @@
 //! The send window of a tunnel, which makes relayed entries yield to all other traffic.
 //!
 //! A priority in the sender's own queue would not suffice: the queue of a full link is in the
-//! kernel and in the routers, and may be on either link of the path.
+//! kernel and in the routers, and may be on either link of the path. Nor does a bound on that queue
+//! suffice: a few clients that wait for each response fill a thin link without a long queue. So the
+//! tunnel also pauses, which bounds its share of the link's time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,6 +15,11 @@ use tokio::time::Instant;
 /// The queueing delay that a tunnel may cause. It is well below the delay that limits clients'
 /// writes.
 const TARGET_DELAY: Duration = Duration::from_millis(150);
+/// The delay that counts as the noise of scheduling, and causes no pause.
+const NOISE: Duration = Duration::from_millis(10);
+/// The length of a pause, as a multiple of the delay before it. The delay includes the time to
+/// transmit the packets, so a tunnel occupies a thin link for at most a third of the time.
+const PAUSE_FACTOR: u32 = 2;
 /// The window of a bulk tunnel at its start, which has room for a TLS handshake.
 const INITIAL_BYTES: usize = 8 << 10;
 /// The window of a bulk tunnel on a link that other traffic fills.
@@ -20,6 +27,7 @@ pub(super) const MIN_BYTES: usize = 2 << 10;
 
 /// The bytes that one end of a tunnel has written, and the other end has not read.
 pub(super) struct SendWindow {
+    lane: Lane,
     control: DelayControl,
     size_bytes: usize,
     write_offset: u64,
@@ -29,6 +37,8 @@ pub(super) struct SendWindow {
     packets: VecDeque<(u64, Instant)>,
     /// The shortest round trip, which is taken to include no queueing.
     base_delay: Duration,
+    /// The end of the latest pause.
+    resume_at: Option<Instant>,
 }
 
 impl SendWindow {
@@ -39,6 +49,7 @@ impl SendWindow {
             Lane::Urgent => TUNNEL_WINDOW_BYTES,
         };
         SendWindow {
+            lane,
             control: DelayControl {
                 target: TARGET_DELAY,
                 min_bytes,
@@ -49,6 +60,7 @@ impl SendWindow {
             consumed_offset: 0,
             packets: VecDeque::new(),
             base_delay: Duration::MAX,
+            resume_at: None,
         }
     }
 
@@ -58,6 +70,11 @@ impl SendWindow {
 
     pub(super) fn free_bytes(&self) -> usize {
         self.size_bytes.saturating_sub(self.in_flight_bytes())
+    }
+
+    /// Returns the end of the current pause, if there is one.
+    pub(super) fn paused_until(&self) -> Option<Instant> {
+        self.resume_at.filter(|&time| time > Instant::now())
     }
 
     /// Records that a packet is sent, and returns its offset.
@@ -84,6 +101,11 @@ impl SendWindow {
                 base_delay: Duration::ZERO,
             };
             self.size_bytes = self.control.next_window(self.size_bytes, sample);
+            if self.lane == Lane::Bulk && sample.delay > NOISE {
+                // Beyond the target, the window shrinks instead.
+                let pause = PAUSE_FACTOR * sample.delay.saturating_sub(NOISE).min(TARGET_DELAY);
+                self.resume_at = self.resume_at.max(Some(Instant::now() + pause));
+            }
         }
         self.packets.drain(..self.packets.partition_point(|&(end, _)| end <= offset));
         self.consumed_offset = offset;
