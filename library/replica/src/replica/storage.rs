@@ -118,7 +118,7 @@ impl<M: StateMachine> Storage<M> {
         self.space
             .next_deadline(options)
             .min(self.checkpoints.next_deadline())
-            .min(self.commit_index.due_at())
+            .min(self.commit_index_due_at())
             .min(self.copies.next_deadline())
     }
 
@@ -153,6 +153,12 @@ impl<M: StateMachine> Storage<M> {
         }
     }
 
+    /// The time at which the commit index needs a write of its own. A busy log has no such time:
+    /// the next write carries the index, and would have to wait for another sync.
+    fn commit_index_due_at(&self) -> Time {
+        if self.log.is_idle() { self.commit_index.due_at() } else { Time::NEVER }
+    }
+
     pub(super) fn store_commit_index(&mut self, shared: &mut Shared<M>) {
         self.commit_index.on_submitted();
         shared.push(Job::Log(LogJob::StoreCommitIndex(self.commit_index.index())));
@@ -183,7 +189,7 @@ impl<M: StateMachine> Storage<M> {
             shared.push(Job::Log(write));
             return None;
         }
-        if self.commit_index.due_at() <= shared.now {
+        if self.commit_index_due_at() <= shared.now {
             self.store_commit_index(shared);
         }
         // The log is reset after all writes have finished: no earlier write may follow the reset.

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use tenure_runtime::simulation::LinkLimits;
 use tenure_runtime::testing::Cluster;
 use tenure_runtime::{Context, Member, StateMachine};
-use tokio::time::sleep;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use crate::cluster::{leader, propose};
 
@@ -220,4 +221,23 @@ async fn a_leader_with_a_slow_disk_stays_if_no_follower_could_carry_the_load() {
     assert_eq!(terms_during(&members[1], 75, 16_000, 200).await, 0);
     cluster.simulation().clear_link_limits();
     assert_eq!(terms_during(&members[1], 75, 16_000, 200).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_for_at_most_two_syncs_of_slow_disks() {
+    let (cluster, members) = start().await;
+    for number in 0..3 {
+        cluster.machine(number).set_sync_delay(Duration::from_millis(1500));
+    }
+    let mut writes = JoinSet::new();
+    for _ in 0..40 {
+        let leader = members[1].clone();
+        writes.spawn(timeout(Duration::from_millis(3200), async move {
+            leader.propose(String::new()).await
+        }));
+        sleep(Duration::from_millis(700)).await;
+    }
+    for result in writes.join_all().await {
+        result.unwrap().unwrap();
+    }
 }
