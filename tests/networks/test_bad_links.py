@@ -130,3 +130,21 @@ def test_a_starved_follower_refuses_requests(sandbox):
     for peer in (leader, other):
         network.one_way(peer, starved)
     wait_serving(starved)
+
+
+def test_a_restarted_member_attracts_no_requests(sandbox, system):
+    """A follower needs 16 s to catch up, and the clients have all endpoints."""
+    network = RoutedNetwork(sandbox, system)
+    leader, *followers = network.elect()
+    # The first member has to report the term.
+    restarted = max(followers, key=lambda member: member.number)
+    restarted.kill()
+    for _ in range(15):
+        leader.put_megabyte("large")
+    network.one_way(leader, restarted, kbit_per_s=8000)
+    restarted.start()
+    endpoints = ",".join(member.address for member in network.members)
+    figures = network.measure([], "-bytes=10", "-for=20s", *[endpoints] * 6)
+    if system == "tenure":
+        assert figures.puts_percent == figures.reads_percent == 100
+        assert figures.lost_sessions == 0

@@ -1,6 +1,7 @@
 //! A member that has lost its leader sends its clients away. `tests/clients/test_cut_off.py` shows
 //! what stock clients make of that.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use h2::client::SendRequest;
 use h2::{Reason, RecvStream};
 use http::{Request, Response};
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
+use tenure_runtime::simulation::LinkLimits;
 use tenure_server::{Config, Draining};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep};
@@ -16,7 +18,7 @@ use tonic::Status;
 use crate::cluster::{Cluster, Member};
 use crate::eventually;
 use crate::grpc::{connect, framed};
-use crate::in_process::dial;
+use crate::in_process::{dial, machine};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -124,13 +126,55 @@ async fn calls_that_need_no_leader_are_served_and_keep_their_connection() {
     }
 }
 
-#[tokio::test(flavor = "local", start_paused = true)]
-async fn the_handshake_is_delayed_but_not_refused() {
-    let (_cluster, port) = draining(|_| ()).await;
+/// Returns the time until the member completes the HTTP/2 handshake of a client that waits for it.
+async fn handshake_time(port: u16) -> Duration {
     let began = Instant::now();
     let mut stream = dial(port).await.expect("the member listens");
     let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     stream.write_all(preface_and_settings).await.expect("it is open");
     stream.read_u8().await.expect("the member's settings");
-    assert!((250..1000).contains(&began.elapsed().as_millis()));
+    began.elapsed()
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn the_handshake_is_delayed_but_not_refused() {
+    let (_cluster, port) = draining(|_| ()).await;
+    assert!((250..1000).contains(&handshake_time(port).await.as_millis()));
+}
+
+/// Restarts a follower that then needs ten seconds to catch up, and returns its client port.
+async fn catching_up() -> (Cluster, u16) {
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
+    let port = cluster.members[follower].client_port;
+    cluster.members[follower].kill();
+    for _ in 0..20 {
+        cluster.members[leader].client().put("k", &"x".repeat(10_000)).await.expect("a put");
+    }
+    let (simulation, to) = machine(port);
+    let (_, from) = machine(cluster.members[leader].client_port);
+    let limits = LinkLimits { bytes_per_s: NonZeroU64::new(20_000), max_packet_bytes: None };
+    simulation.set_link_limits(&from, &to, limits);
+    cluster.launch(follower);
+    sleep(Duration::from_millis(50)).await;
+    (cluster, port)
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_restarted_member_attracts_no_client_until_it_has_caught_up() {
+    let (_cluster, port) = catching_up().await;
+    assert!(handshake_time(port).await > Duration::from_secs(8));
+    assert!(handshake_time(port).await < Duration::from_millis(100));
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_restarted_member_soon_refuses_a_client_that_does_not_wait_for_the_handshake() {
+    let (_cluster, port) = catching_up().await;
+    let began = Instant::now();
+    let put = framed(&PutRequest { key: "k".into(), ..PutRequest::default() });
+    let response = call(&connect(port).await, PUT, &[("user-agent", "tenure/1")], put).await;
+    let status = Status::from_header_map(response.expect("no reset").headers());
+    assert_eq!(status.expect("a status").message(), NO_LEADER);
+    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
 }

@@ -1,6 +1,6 @@
 // Clients sends five puts and five linearizable reads a second to the given endpoints in turn, with
 // etcd's Go client, and holds leases of 5 s at each, and optionally ZooKeeper sessions of 6 s. It
-// prints the results as NAME=VALUE pairs.
+// prints the results as NAME=VALUE pairs. Endpoints that are joined by commas share one client.
 package main
 
 import (
@@ -102,7 +102,8 @@ func main() {
 	var sessions []*concurrency.Session
 	var disconnections atomic.Int32
 	for _, endpoint := range flag.Args() {
-		client := must(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()}))
+		config := clientv3.Config{Endpoints: strings.Split(endpoint, ","), Logger: zap.NewNop()}
+		client := must(clientv3.New(config))
 		clients = append(clients, client)
 		sessions = append(sessions, must(concurrency.NewSession(client, concurrency.WithTTL(ttlSeconds))))
 		holdKey(client, "leased/"+endpoint)

@@ -35,7 +35,9 @@ pub(super) async fn wait(service: &Service, kind: Kind) -> Result<(), ApiError> 
     let decided = tokio::select! {
         biased;
         known = timeout(MAX_WAIT, known.wait_for(is_decided)) => known.map(|it| it.map(|it| *it)),
-        () = service.fitness().becomes_unfit(), if service.is_steered() =>  Ok(Ok(AuthReadiness::NotWhileAlone)),
+        () = service.fitness().refuses_all(), if service.is_steered() && !is_status => {
+            Ok(Ok(AuthReadiness::NotWhileAlone))
+        }
     };
     match decided {
         Ok(Ok(AuthReadiness::Yes)) => Ok(()),

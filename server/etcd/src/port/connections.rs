@@ -27,7 +27,7 @@ use crate::grpc::write_coalescing::Coalescing;
 use crate::handle::Handle;
 use crate::metrics::Metrics;
 use crate::options::Options;
-use crate::port::draining::{self, HANDSHAKE_DELAY};
+use crate::port::draining;
 use crate::port::preface::WholePreface;
 use crate::port::router::{ConnectionServices, Scope, Services};
 
@@ -154,14 +154,14 @@ impl ClientPort {
     /// Waits until the protocol of a new connection is known, and this member can serve it.
     ///
     /// A gRPC client balances its calls over all servers that have completed the HTTP/2 handshake.
-    /// So a new member, like one of etcd, delays that until it has received the cluster's state.
-    /// A draining member delays it briefly.
+    /// So a member that has just started, like one of etcd, delays that until it has caught up. A
+    /// draining member delays it briefly.
     async fn open(&self, stream: Stream) -> io::Result<WholePreface<FirstBytesTimeout<Stream>>> {
         let mut stream = WholePreface::read_from(FirstBytesTimeout::new(stream)).await?;
         if !stream.is_http2() || self.scope == Scope::Probes {
             return Ok(stream);
         }
-        // A voter does not wait for the state, so that its status can be read without a quorum.
+        // A new member has no state at all, so it delays even a client that has sent a request.
         let is_learner = self.service.leadership().borrow().is_learner;
         if is_learner {
             let own_id = self.service.identity().member_id;
@@ -169,14 +169,11 @@ impl ClientPort {
             let joined = applied.wait_for(|members| members.iter().any(|it| it.id == own_id));
             timeout(JOIN_WAIT, joined).await?.map_err(io::Error::other)?;
         }
-        if draining::drains_connections(&self.service) {
-            tokio::select! {
-                biased;
-                // A client that does not wait for the handshake, such as tonic, gains nothing.
-                read = stream.read_until_request() => read?,
-                () = self.service.fitness().drain_ends() => {}
-                () = sleep(HANDSHAKE_DELAY) => {}
-            }
+        tokio::select! {
+            biased;
+            () = draining::delay_handshake(&self.service) => {}
+            // A client that does not wait for the handshake, such as tonic, gains nothing.
+            read = stream.read_until_request() => read?,
         }
         Ok(stream)
     }

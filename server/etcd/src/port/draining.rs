@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Response, header};
 use tenure_api::ApiError;
-use tenure_service::{Draining, Fitness, Service};
+use tenure_service::{AuthReadiness, Draining, Fitness, Service};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -23,7 +23,7 @@ use crate::methods::{is_key_write, is_leader_stream};
 
 /// The delay of an HTTP/2 handshake. It is longer than the 250 ms after which gRPC's `pick_first`
 /// tries the next address, and shorter than the timeouts of etcdctl and of probes.
-pub(super) const HANDSHAKE_DELAY: Duration = Duration::from_millis(500);
+const HANDSHAKE_DELAY: Duration = Duration::from_millis(500);
 /// One of the two messages after which etcd's Go client retries a write. Source: clientv3 3.7.3.
 const RETRIED_BY_GO: &str = "there is no connection available";
 /// The start of the user agent of Tenure's own clients, which fail over after a refusal.
@@ -39,8 +39,18 @@ const WRITE_REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Whether the member now closes and delays connections. A read replica never does, because that
 /// would slow down the serializable reads for which it exists.
-pub(super) fn drains_connections(service: &Service) -> bool {
+fn drains_connections(service: &Service) -> bool {
     service.fitness().drain_duration().is_some() && !service.leadership().borrow().is_read_replica
+}
+
+/// Waits for as long as the HTTP/2 handshake of a new connection is to be delayed.
+pub(super) async fn delay_handshake(service: &Service) {
+    // Until then, every call would wait. The wait ends without a quorum too, so that operators can
+    // read the member's status.
+    let _ = service.auth_readiness().clone().wait_for(|it| *it != AuthReadiness::NotYet).await;
+    if drains_connections(service) {
+        let _ = timeout(HANDSHAKE_DELAY, service.fitness().drain_ends()).await;
+    }
 }
 
 /// The way in which one call is refused if the member drains.

@@ -118,6 +118,14 @@ impl Fitness {
         self.wait_for(|condition| condition >= Condition::Lagging).await;
     }
 
+    /// Waits until the member refuses all steered requests, whatever their deadline.
+    pub async fn refuses_all(&self) {
+        if self.draining == Draining::Off {
+            pending::<()>().await;
+        }
+        self.wait_for(|condition| condition > Condition::Slow).await;
+    }
+
     /// Waits until the member is no longer [unfit](Self::is_unfit).
     pub async fn recovers(&self) {
         self.wait_for(|condition| condition < Condition::Lagging).await;
