@@ -1,6 +1,7 @@
 //! A semaphore whose queue is fair among clients: a client that sends a thousand requests delays
 //! only itself.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -75,7 +76,14 @@ struct State {
     /// The clients that hold permits, with one element per permit. Tracked only if the queue limits
     /// each client's share of the permits (`Policy::is_long_lived`).
     holders: Vec<ClientId>,
+    /// The [deferred](FairQueue::defer) requests, with their costs.
+    deferred: BTreeMap<DeferralKey, (usize, oneshot::Sender<Permit>)>,
+    /// The number of requests that have ever been deferred.
+    deferrals: u64,
 }
+
+/// The deadline of a deferred request, and a number that makes the key unique.
+type DeferralKey = (Instant, u64);
 
 /// A share of a queue's capacity, which is released when the permit is dropped.
 pub struct Permit {
@@ -88,8 +96,12 @@ pub struct Permit {
 
 impl FairQueue {
     pub(crate) fn new(policy: Policy) -> FairQueue {
-        let state =
-            Mutex::new(State { scheduler: Scheduler::new(policy.credit), holders: Vec::new() });
+        let state = Mutex::new(State {
+            scheduler: Scheduler::new(policy.credit),
+            holders: Vec::new(),
+            deferred: BTreeMap::new(),
+            deferrals: 0,
+        });
         FairQueue(Arc::new(Shared {
             policy,
             used: 0.into(),
@@ -146,6 +158,23 @@ impl FairQueue {
         }
     }
 
+    /// Gives up `permit`, and waits for another behind all requests that are not deferred, and
+    /// behind those with a later `deadline`. Fails if the wait times out.
+    pub(crate) async fn defer(&self, permit: Permit, deadline: Instant) -> Result<Permit, Error> {
+        assert!(!self.0.policy.is_long_lived, "a deferred request has no share of the permits");
+        let (sender, receiver) = oneshot::channel();
+        let waiter = {
+            let mut state = self.lock();
+            state.deferrals += 1;
+            let key = (deadline, state.deferrals);
+            state.deferred.insert(key, (permit.cost, sender));
+            self.0.waiting.fetch_add(1, SeqCst);
+            Waiter { queue: self.clone(), place: Place::Deferred(key), permit: receiver }
+        };
+        drop(permit);
+        self.await_permit(waiter).await
+    }
+
     /// Waits for a permit of cost 1, regardless of the number of waiting requests.
     pub(crate) async fn acquire_unbounded(&self) -> Result<Permit, Error> {
         self.wait(1, usize::MAX).await
@@ -197,8 +226,12 @@ impl FairQueue {
     }
 
     async fn wait(&self, cost: usize, max_waiting: usize) -> Result<Permit, Error> {
-        let mut waiter =
+        let waiter =
             self.enqueue(ClientId::current(), cost, max_waiting).ok_or_else(|| self.refuse())?;
+        self.await_permit(waiter).await
+    }
+
+    async fn await_permit(&self, mut waiter: Waiter) -> Result<Permit, Error> {
         Ok(timeout(self.0.policy.max_wait, &mut waiter.permit)
             .await
             .map_err(|_| self.refuse())??)
@@ -212,22 +245,29 @@ impl FairQueue {
         let (sender, permit) = oneshot::channel();
         let ticket = state.scheduler.push(Instant::now(), client, cost, sender)?;
         self.hand_out(&mut state);
-        Some(Waiter { queue: self.clone(), ticket, permit })
+        Some(Waiter { queue: self.clone(), place: Place::Scheduled(ticket), permit })
     }
 
     /// Sends permits to waiting requests in the scheduler's order, until the next request does not
     /// fit into the free capacity.
-    fn hand_out(&self, State { scheduler, holders }: &mut State) {
+    fn hand_out(&self, State { scheduler, holders, deferred, .. }: &mut State) {
         // Publish the number of waiters before looking for capacity. If there is no capacity, the
         // next permit to be dropped then sees that a request is waiting.
-        self.0.waiting.store(scheduler.len(), SeqCst);
+        self.0.waiting.store(scheduler.len() + deferred.len(), SeqCst);
         while let Some(next) = scheduler.peek(|client| self.is_eligible(holders, client))
             && let Some(permit) = self.take_for(holders, next.client(), next.cost())
         {
             let sent = scheduler.pop(Instant::now(), next).send(permit);
             assert!(sent.is_ok(), "a waiter leaves the queue before it drops its receiver");
         }
-        self.0.waiting.store(scheduler.len(), SeqCst);
+        while scheduler.len() == 0
+            && let Some(next) = deferred.last_entry()
+            && let Some(permit) = self.take(next.get().0)
+        {
+            let sent = next.remove().1.send(permit);
+            assert!(sent.is_ok(), "a waiter leaves the queue before it drops its receiver");
+        }
+        self.0.waiting.store(scheduler.len() + deferred.len(), SeqCst);
     }
 }
 
@@ -259,8 +299,14 @@ impl Drop for Permit {
 /// A waiting request. Dropping it removes the request from the queue.
 struct Waiter {
     queue: FairQueue,
-    ticket: Ticket,
+    place: Place,
     permit: oneshot::Receiver<Permit>,
+}
+
+/// The place at which a request waits.
+enum Place {
+    Scheduled(Ticket),
+    Deferred(DeferralKey),
 }
 
 impl Drop for Waiter {
@@ -268,7 +314,10 @@ impl Drop for Waiter {
     /// is released afterwards, when the `permit` receiver is dropped.
     fn drop(&mut self) {
         let mut state = self.queue.lock();
-        state.scheduler.remove(self.ticket);
+        match self.place {
+            Place::Scheduled(ticket) => state.scheduler.remove(ticket),
+            Place::Deferred(key) => drop(state.deferred.remove(&key)),
+        }
         // This request may have been blocking smaller requests that fit into the free capacity.
         self.queue.hand_out(&mut state);
     }

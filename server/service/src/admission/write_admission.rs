@@ -109,16 +109,15 @@ impl WriteAdmission {
     }
 
     /// Under a lasting overload, the oldest write is always one whose client is about to give up,
-    /// and so none would succeed in time. Such a write therefore lets the others go first. It is
-    /// not rejected, because the queue may be due to a stall that has just ended.
+    /// and so none would succeed in time. Such a write therefore yields to all that have more time.
+    /// It is not rejected, because the queue may be due to a stall that has just ended.
     async fn wait(&self, cost: usize, latency: impl Fn() -> Duration) -> Result<Permit, Error> {
         let permit = self.0.acquire(cost).await?;
         let response_at = Instant::now() + latency() * 3 / 2;
-        if !DEADLINE.try_with(|&deadline| deadline < response_at).unwrap_or(false) {
-            return Ok(permit);
+        match DEADLINE.try_with(|&deadline| deadline) {
+            Ok(deadline) if deadline < response_at => self.0.defer(permit, deadline).await,
+            Ok(_) | Err(_) => Ok(permit),
         }
-        drop(permit);
-        self.0.acquire(cost).await
     }
 }
 
@@ -139,7 +138,7 @@ mod tests {
     use super::*;
 
     /// Returns the order in which waiting writes are admitted, given their timeouts in seconds. A
-    /// write in flight takes one second.
+    /// write in flight takes ten seconds.
     async fn order_of_admission(timeouts: [u64; 3]) -> Vec<u64> {
         let admission = WriteAdmission::new();
         admission.0.set_window(1);
@@ -150,7 +149,7 @@ mod tests {
             let sender = sender.clone();
             let deadline = Instant::now() + Duration::from_secs(timeout);
             tokio::spawn(with_deadline(deadline, async move {
-                let _permit = admission.admit(1, || Duration::from_secs(1)).await.unwrap();
+                let _permit = admission.admit(1, || Duration::from_secs(10)).await.unwrap();
                 sender.send(timeout).unwrap();
             }));
             tokio::task::yield_now().await;
@@ -164,9 +163,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_that_would_miss_its_deadline_goes_last_and_is_not_rejected() {
-        assert_eq!(order_of_admission([2, 4, 3]).await, [2, 4, 3]);
-        assert_eq!(order_of_admission([1, 4, 3]).await, [4, 3, 1]);
+    async fn writes_that_would_miss_their_deadlines_go_last_and_the_most_hopeful_of_them_first() {
+        assert_eq!(order_of_admission([20, 40, 30]).await, [20, 40, 30]);
+        assert_eq!(order_of_admission([10, 40, 30]).await, [40, 30, 10]);
+        assert_eq!(order_of_admission([8, 10, 9]).await, [10, 9, 8]);
     }
 
     #[test]

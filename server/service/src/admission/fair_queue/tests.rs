@@ -164,7 +164,8 @@ fn hosts_alternate_and_so_do_the_connections_of_a_host() {
             waiters.iter().position(|waiter| !waiter.permit.is_empty()).expect("one is admitted");
         let mut next = waiters.remove(at);
         permit = next.permit.try_recv().expect("it is there");
-        order.push(next.ticket.client().connection);
+        let Place::Scheduled(ticket) = next.place else { panic!("no request is deferred") };
+        order.push(ticket.client().connection);
     }
     assert_eq!(order, [1, 3, 2, 4, 1, 3, 2, 1, 1]);
 }
