@@ -21,9 +21,10 @@ use crate::input::Input;
 
 /// The time that a direct link gets to reconnect, and the pause after a failed attempt to relay.
 const GRACE_PERIOD: Duration = Duration::from_millis(500);
-/// The time for which a direct link must be up before messages return to it. It doubles each time
-/// that the link fails again within `MAX_HOLD_TIME`.
-const MIN_HOLD_TIME: Duration = Duration::from_secs(3);
+/// The time for which a direct link must be up before messages return to it. It is short, because
+/// the relay may be too thin for the entries, and quadruples each time that the link fails again
+/// within `MAX_HOLD_TIME`.
+const MIN_HOLD_TIME: Duration = Duration::from_secs(1);
 const MAX_HOLD_TIME: Duration = Duration::from_mins(1);
 /// The time for which a tunnel stays open after the return, for the messages in its queue.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
@@ -148,7 +149,7 @@ impl Detour {
         if let Some(returned_at) = self.returned_at.take() {
             let is_relapse = returned_at.elapsed() < MAX_HOLD_TIME;
             self.hold_time =
-                if is_relapse { MAX_HOLD_TIME.min(2 * self.hold_time) } else { MIN_HOLD_TIME };
+                if is_relapse { MAX_HOLD_TIME.min(4 * self.hold_time) } else { MIN_HOLD_TIME };
         }
     }
 }

@@ -155,7 +155,7 @@ async fn writes_that_are_in_a_tunnel_at_the_return_are_executed_once() {
     sleep(SECOND).await;
     cluster.machine(2).set_max_delay(SECOND / 16);
     repair(&cluster, 0, 1);
-    sleep(SECOND * 5 / 2).await;
+    sleep(SECOND / 2).await;
     assert_ne!(relayed(&members), []);
     let mut writes = JoinSet::new();
     for _ in 0..100 {
@@ -217,7 +217,7 @@ async fn a_link_that_keeps_failing_is_avoided() {
         fail(&cluster, LinkFault::Refused, 0, 1);
         sleep(SECOND).await;
         repair(&cluster, 0, 1);
-        sleep(5 * SECOND).await;
+        sleep(3 * SECOND).await;
         assert_eq!(relayed(&members).is_empty(), round == 0);
     }
     eventually(async || relayed(&members).is_empty().then_some(())).await;
