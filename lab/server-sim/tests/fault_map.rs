@@ -4,7 +4,7 @@ use tenure_server_sim::fault_map::{Cell, Comparison, Verdict, compare};
 
 fn run(name: &str) -> Comparison {
     let cell = Cell::all(false).into_iter().find(|cell| cell.to_string() == name);
-    compare(cell.expect("a cell of the map"), [1]).expect("no server fails")
+    compare(cell.expect("a cell of the map"), 1..2).expect("no server fails")
 }
 
 #[test]

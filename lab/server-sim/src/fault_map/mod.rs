@@ -12,6 +12,7 @@ mod client;
 mod load;
 mod verdict;
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
@@ -30,18 +31,23 @@ use crate::run::simulate;
 const MEMORY_BYTES: u64 = 1 << 30;
 
 /// Runs a cell with the defaults and as the control, once for each of `seeds`, or until the verdict
-/// is level.
+/// is level. A loss is checked with four times as many of the following seeds.
 ///
 /// # Errors
 ///
 /// Fails if a server panics or exits, or if the cluster does not start.
-pub fn compare(cell: Cell, seeds: impl IntoIterator<Item = u64>) -> Result<Comparison, Violation> {
+pub fn compare(cell: Cell, seeds: Range<u64>) -> Result<Comparison, Violation> {
     let mut comparison = Comparison::default();
-    for seed in seeds {
+    for seed in seeds.clone() {
         comparison.defaults.push(run(cell, seed, false)?);
         comparison.control.push(run(cell, seed, true)?);
         if comparison.verdict() == Verdict::Level {
             break;
+        }
+    }
+    if comparison.verdict() == Verdict::Worse {
+        for seed in (seeds.end..).take(4 * seeds.count()) {
+            comparison.confirmations.push([run(cell, seed, false)?, run(cell, seed, true)?]);
         }
     }
     Ok(comparison)

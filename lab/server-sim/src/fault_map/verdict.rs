@@ -1,7 +1,8 @@
 //! The clients' figures of a run, and the rule by which two sets of runs are compared.
 //!
 //! Single runs are erratic where a fault is near a timeout. So one side loses only if, by some
-//! measure, its best run is worse than the other side's worst.
+//! measure, its best run is worse than the other side's worst. Among hundreds of cells, that still
+//! happens by chance, so a loss of the defaults must also show in the means of further runs.
 
 use std::fmt;
 use std::time::Duration;
@@ -73,30 +74,39 @@ pub struct Comparison {
     pub defaults: Vec<Figures>,
     /// The runs without adaptive mechanisms, with the same seeds.
     pub control: Vec<Figures>,
+    /// The further runs that check a loss, as pairs of the defaults and the control.
+    pub confirmations: Vec<[Figures; 2]>,
 }
 
 impl Comparison {
     /// The verdict on all runs so far. Further runs cannot change [`Verdict::Level`].
     pub fn verdict(&self) -> Verdict {
-        if !losses(&self.defaults, &self.control).is_empty() {
+        if !self.confirmed_losses().is_empty() {
             Verdict::Worse
-        } else if !losses(&self.control, &self.defaults).is_empty() {
+        } else if !losses(&self.control, &self.defaults, &[]).is_empty() {
             Verdict::Better
         } else {
             Verdict::Level
         }
     }
+
+    fn confirmed_losses(&self) -> Vec<String> {
+        losses(&self.defaults, &self.control, &self.confirmations)
+    }
 }
 
 /// Returns the names of the measures by which the best of `runs` is worse than the worst of
-/// `others`.
-fn losses(runs: &[Figures], others: &[Figures]) -> Vec<String> {
+/// `others`. If there are `confirmations`, their means must differ by half the tolerance too.
+fn losses(runs: &[Figures], others: &[Figures], confirmations: &[[Figures; 2]]) -> Vec<String> {
     let mut losses = Vec::new();
     for (group, group_name) in GROUPS.iter().enumerate() {
         for Measure { name, harm, tolerance } in MEASURES {
             let harm = |run: &Figures| harm(&run.groups[group]);
             let extremes = runs.iter().map(harm).min().zip(others.iter().map(harm).max());
-            if extremes.is_some_and(|(best, worst)| best > worst + tolerance) {
+            let total = |side: usize| confirmations.iter().map(|it| harm(&it[side])).sum::<usize>();
+            let is_confirmed = confirmations.is_empty()
+                || total(0) > total(1) + confirmations.len() * tolerance / 2;
+            if is_confirmed && extremes.is_some_and(|(best, worst)| best > worst + tolerance) {
                 losses.push(format!("{group_name}.{name}"));
             }
         }
@@ -107,10 +117,10 @@ fn losses(runs: &[Figures], others: &[Figures]) -> Vec<String> {
 /// Shows the verdict, the measures that decide it, and the first run of each side.
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Comparison { defaults, control } = self;
+        let Comparison { defaults, control, .. } = self;
         match self.verdict() {
-            Verdict::Worse => write!(f, "WORSE in {}", losses(defaults, control).join(","))?,
-            Verdict::Better => write!(f, "better in {}", losses(control, defaults).join(","))?,
+            Verdict::Worse => write!(f, "WORSE in {}", self.confirmed_losses().join(","))?,
+            Verdict::Better => write!(f, "better in {}", losses(control, defaults, &[]).join(","))?,
             Verdict::Level => write!(f, "level")?,
         }
         match defaults.first().zip(control.first()) {
@@ -166,7 +176,8 @@ mod tests {
         let runs = |groups: &[GroupFigures]| {
             groups.iter().map(|&group| Figures { groups: [PERFECT, group], term: 1 }).collect()
         };
-        Comparison { defaults: runs(defaults), control: runs(control) }.verdict()
+        Comparison { defaults: runs(defaults), control: runs(control), confirmations: Vec::new() }
+            .verdict()
     }
 
     fn writes(writes_percent: usize) -> GroupFigures {
@@ -197,6 +208,19 @@ mod tests {
     fn the_best_run_is_compared_with_the_other_sides_worst() {
         assert_eq!(verdict(&[writes(10), writes(70)], &[PERFECT, writes(80)]), Verdict::Level);
         assert_eq!(verdict(&[writes(10), writes(69)], &[PERFECT, writes(80)]), Verdict::Worse);
+    }
+
+    #[test]
+    fn further_runs_confirm_a_loss_by_half_the_tolerance() {
+        let run = |percent| Figures { groups: [PERFECT, writes(percent)], term: 1 };
+        for (percent, expected) in [(90, Verdict::Level), (89, Verdict::Worse)] {
+            let comparison = Comparison {
+                defaults: vec![run(50)],
+                control: vec![run(100)],
+                confirmations: vec![[run(100), run(100)], [run(percent), run(100)]],
+            };
+            assert_eq!(comparison.verdict(), expected);
+        }
     }
 
     #[test]
