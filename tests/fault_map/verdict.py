@@ -25,10 +25,6 @@ EXCEPTIONS = {
     ),
     "3/bandwidth/severe/leader/lasting": ("renewals wait behind the leader's backlog", SESSIONS),
     "3/mtu/mild/followers/lasting": ("renewals wait behind puts that reach no follower", SESSIONS),
-    "3/disk/extreme/all/lasting": (
-        "renewals wait for two syncs, which is half of their TTL",
-        SESSIONS,
-    ),
 }
 
 # The largest difference in each figure that does not count.
