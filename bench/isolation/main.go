@@ -57,8 +57,18 @@ func main() {
 	}
 	var result any
 	switch command {
+	case "list":
+		all := loads
+		for offset := range number(arguments[1]) {
+			all = append(all, randomLoad(number(arguments[0])+offset))
+		}
+		result = all
+	case "quiet":
+		result = runQuiet(number(arguments[2]))
 	case "noisy":
 		result = runNoisy(findLoad(arguments[2]), time.Duration(number(arguments[3]))*time.Second)
+	case "entries":
+		result = measureEntries()
 	default:
 		log.Fatalf("there is no command %s", command)
 	}

@@ -176,6 +176,9 @@ func (t *tally) count(err error) {
 }
 
 func findLoad(name string) load {
+	if seed, found := strings.CutPrefix(name, "random-"); found {
+		return randomLoad(number(seed))
+	}
 	for _, candidate := range loads {
 		if candidate.Name == name {
 			return candidate
