@@ -370,6 +370,14 @@ impl<T> Processor<T> {
         self.connections.get_mut(&id).into_iter().flat_map(|it| &mut it.output).map(|(_, it)| it)
     }
 
+    /// The tags of the requests in the latest command of connection `id` that have no response yet.
+    pub fn tags_in_flight(&mut self, id: u64) -> impl Iterator<Item = &mut T> {
+        self.connections.get_mut(&id).into_iter().flat_map(|connection| {
+            let count = connection.in_flight.map_or(0, |it| it.requests);
+            connection.queue.iter_mut().take(count).map(|pending| &mut pending.tag)
+        })
+    }
+
     /// Closes connection `id`, and discards its output.
     fn abort(&mut self, id: u64) {
         self.close(id);

@@ -14,6 +14,7 @@ use super::record::{KeyWrite, Record, Step, escape_key};
 impl Record {
     /// Notes the subject of a command that is about to be proposed.
     pub(crate) fn describe(&mut self, command: &Command) {
+        self.has_command = true;
         match command {
             Command::Keys(KeyCommand::Put(put)) => {
                 self.key = put.key.clone();

@@ -6,7 +6,9 @@
 //! [`Tracer`].
 
 mod audit;
+mod audit_budget;
 mod describe;
+mod effect;
 mod holders;
 mod load;
 mod log;

@@ -91,6 +91,9 @@ pub struct Record {
     pub writes: Vec<KeyWrite>,
     /// The operations of a transaction, until its response shows which were executed.
     pub(super) pending: Option<Box<Step>>,
+    /// Whether the request has become a command, or a part of one. That command is proposed at the
+    /// time `admitted`, which without a command may be that of a read.
+    pub has_command: bool,
     /// Whether a write of etcd's API has taken effect. Its response may still fail.
     pub is_applied: bool,
     /// The number of keys that a range delete has deleted.
@@ -148,6 +151,7 @@ impl Record {
             lists_writes: false,
             writes: Vec::new(),
             pending: None,
+            has_command: false,
             is_applied: false,
             deleted: None,
             request_bytes: 0,

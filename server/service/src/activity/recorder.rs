@@ -127,8 +127,7 @@ impl Recorder {
         self.load().at(ended).add(&record.origin, &record.key, &load);
         self.log.write(record, ended);
         if let Some(audit) = self.options.audit.as_ref().filter(|audit| audit.wants(record)) {
-            // Long lines for requests without an effect would only rotate the others away.
-            if record.admitted.is_some() {
+            if record.is_proposed() {
                 record.list_writes(None);
             }
             audit.push(record, ended - record.began, self.host.unix_time());

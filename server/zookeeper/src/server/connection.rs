@@ -336,6 +336,8 @@ impl Connection {
     /// Closes the connection in the member's request processor, and removes the connection's
     /// watches in small batches. Their memory stays reserved until all are removed.
     async fn close(&mut self) {
+        let _ = timeout(LINGER, self.await_audited_writes()).await;
+        self.withdraw_proposal();
         self.server.lock().processor.close(self.id);
         while !self.server.lock().processor.release_watches(self.id) {
             tokio::task::yield_now().await;
@@ -462,6 +464,7 @@ impl Connection {
         state.statistics.response_bytes.append(std::mem::take(&mut self.response_bytes));
         if let Some((_, bytes)) = command {
             state.statistics.proposal_bytes.record(bytes as u64);
+            self.records.mark_batch(&mut state.processor, id, Some(now));
         }
         metrics.responses.inc_by(taken.len() as u64);
         if is_sent {
@@ -517,6 +520,7 @@ async fn send(
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        self.withdraw_proposal();
         self.finish_waiting_records();
         let metrics = &self.server.service.metrics().zookeeper;
         let mut state = self.server.lock();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use tenure_kv::Owner;
-use tenure_kv::zookeeper::{Read, Request, Response};
+use tenure_kv::zookeeper::{Processor, Read, Request, Response};
 use tenure_service::Service;
 use tenure_service::activity::{
     Address, Class, KeyWrite, Origin, Protocol, Record, Recording, Verdict, time_between,
@@ -123,6 +123,27 @@ impl Records {
     pub(super) fn on_proposed(&mut self, now: Instant) {
         self.batch.received = Some(now);
         self.batch.admitted = None;
+    }
+
+    /// Notes for the audit log whether the requests in the batch of connection `id` are `proposed`.
+    ///
+    /// Another task may close the connection and drop their records at any time. So they count as
+    /// proposed from the start, until the batch is known to be withdrawn.
+    pub(super) fn mark_batch(
+        &self,
+        processor: &mut Processor<Context>,
+        id: u64,
+        proposed: Option<Instant>,
+    ) {
+        if self.service.recorder().options().audit.is_none() {
+            return;
+        }
+        let records = processor.tags_in_flight(id).filter_map(|it| it.recording.as_mut());
+        for record in records.filter(|record| record.class == Class::Write) {
+            record.has_command = true;
+            record.received = record.received.or(proposed);
+            record.admitted = proposed;
+        }
     }
 
     /// Notes the result of a request in its record and in the metrics.

@@ -20,8 +20,8 @@ use crate::serve::log_outputs::Rotation;
 
 /// The pause after each write, in which further lines gather. A killed process loses these lines.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
-/// The interval at which a gap is written again, if no new lines come.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which summaries and an unwritten gap are checked for, if no new lines come.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum time that a stopping member waits for the file.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const STOP: &str = "AuditStop";
@@ -79,9 +79,13 @@ pub(crate) struct AuditThread {
 
 impl Drop for AuditThread {
     fn drop(&mut self) {
-        self.log.close();
+        self.log.close(unix_time());
         let _ = self.ended.recv_timeout(STOP_TIMEOUT);
     }
+}
+
+fn unix_time() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// Returns the last few bytes of a file.
@@ -109,7 +113,8 @@ impl Writer {
         }
         self.append(&self.marker("AuditStart", None));
         loop {
-            let batch = self.log.take(if self.lost > 0 { RETRY_INTERVAL } else { Duration::MAX });
+            self.log.summarize(unix_time());
+            let batch = self.log.take(IDLE_INTERVAL);
             self.append(&batch.lines);
             if batch.lost > 0 {
                 self.lost += batch.lost;
@@ -123,7 +128,7 @@ impl Writer {
     }
 
     fn marker(&self, call: &str, lost: Option<u64>) -> String {
-        self.log.marker(UNIX_EPOCH.elapsed().unwrap_or_default(), call, lost)
+        self.log.marker(unix_time(), call, lost)
     }
 
     /// Writes the pending gap and then `lines`, and counts the lines that it cannot write.

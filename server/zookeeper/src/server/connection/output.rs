@@ -57,6 +57,35 @@ impl Connection {
         drop(finished);
     }
 
+    /// Waits for the results of the proposed writes, if there is an audit log.
+    ///
+    /// A write without a result may have been executed, and so always gets a full line. A client
+    /// without any permission could otherwise fill the log, by disconnecting after each write.
+    pub(super) async fn await_audited_writes(&mut self) {
+        if self.records.batch.admitted.is_none() {
+            return;
+        }
+        let Connection { server, id, proposal, records, ready, .. } = self;
+        let is_audited = |it: &mut Context| it.recording.as_ref().is_some_and(|it| it.has_command);
+        while server.lock().processor.tags_in_flight(*id).any(is_audited) {
+            match proposal.take() {
+                Some(proposal) => {
+                    if records.batch.scope(proposal).await.is_err() {
+                        return;
+                    }
+                }
+                None => ready.notified().await,
+            }
+        }
+    }
+
+    /// Cancels the proposal. If it still waits for its admission, its requests are never executed.
+    pub(super) fn withdraw_proposal(&mut self) {
+        if self.proposal.take().is_some() && self.records.batch.admitted.is_none() {
+            self.records.mark_batch(&mut self.server.lock().processor, self.id, None);
+        }
+    }
+
     /// Encodes the next chunk of output, if the previous chunk has been sent.
     pub(super) async fn encode(&mut self, has_read_only_flag: bool) -> io::Result<()> {
         let is_sent = self.out.is_empty();
