@@ -9,8 +9,8 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::PathBuf;
 
-use serde_json::Value;
-use tenure_usage::unescape;
+use serde_json::{Value, json};
+use tenure_usage::{escape, unescape};
 
 use super::report::{Cell, Report, Row};
 use crate::options::Options;
@@ -38,7 +38,8 @@ pub struct AuditArguments {
     /// Show only deletions
     #[arg(long)]
     deleted: bool,
-    /// The number of writes to show, counted from the latest
+    /// The number of writes to show, counted from the latest. As many with an unknown outcome are
+    /// shown in addition
     #[arg(long, value_name = "COUNT", default_value_t = 20)]
     limit: usize,
 }
@@ -53,7 +54,87 @@ fn is_ending(line: &Value) -> bool {
 }
 
 fn may_be_executed(line: &Value) -> bool {
-    line["applied"] == true || EFFECTIVE.contains(&text(line, "result"))
+    line["applied"] == true
+        || line["proposed"] != false && EFFECTIVE.contains(&text(line, "result"))
+}
+
+/// The latest matching writes. Those with an unknown outcome have a limit of their own, so that
+/// they cannot displace the others.
+#[derive(Default)]
+struct Listing {
+    /// The lines, by their time and the order in which they were read.
+    certain: BTreeMap<(String, u64), Value>,
+    uncertain: BTreeMap<(String, u64), Value>,
+    /// The position of each ending, by its call and revision.
+    endings: BTreeMap<(String, Option<u64>), (String, u64)>,
+    /// The number of all matching writes.
+    count: u64,
+}
+
+impl Listing {
+    fn add(&mut self, line: Value, limit: usize) {
+        let mut position = (text(&line, "time").to_owned(), self.count);
+        let id = (text(&line, "call").to_owned(), line["revision"].as_u64());
+        match self.endings.get(&id) {
+            Some(known) if known.0 <= position.0 => return,
+            // A member that was down logs an ending late, so the earliest line has the right time.
+            Some(known) => {
+                self.certain.remove(known);
+                position.1 = known.1;
+            }
+            None => self.count += 1,
+        }
+        if is_ending(&line) {
+            self.endings.insert(id, position.clone());
+        }
+        let is_certain = line["applied"] == true || line["result"] == "OK";
+        let lines = if is_certain { &mut self.certain } else { &mut self.uncertain };
+        lines.insert(position, line);
+        if lines.len() > limit {
+            lines.pop_first();
+        }
+    }
+
+    /// Returns the lines in the order of time, and the number of omitted writes.
+    fn finish(mut self) -> (Vec<Value>, u64) {
+        self.certain.append(&mut self.uncertain);
+        let omitted = self.count - self.certain.len() as u64;
+        (self.certain.into_values().collect(), omitted)
+    }
+}
+
+/// The times of each member's first and last line.
+#[derive(Default)]
+struct Periods(BTreeMap<String, (String, String)>);
+
+impl Periods {
+    fn add(&mut self, line: &Value) {
+        let Some(time) = line["time"].as_str() else { return };
+        let member = text(line, "member").to_owned();
+        let (from, to) = self.0.entry(member).or_insert_with(|| (time.into(), time.into()));
+        if time < from.as_str() {
+            time.clone_into(from);
+        } else if time > to.as_str() {
+            time.clone_into(to);
+        }
+    }
+
+    fn describe(&self) -> String {
+        let describe = |(member, (from, to)): (&String, &(String, String))| {
+            let [member, from, to] =
+                [member, from, to].map(|it| escape(&unescape(it)).into_owned());
+            format!("The files cover {member} from {from} to {to}.")
+        };
+        let lines: Vec<_> = self.0.iter().map(describe).collect();
+        if lines.is_empty() { "The files are empty.".to_owned() } else { lines.join("\n") }
+    }
+
+    fn to_json(&self) -> Value {
+        self.0
+            .iter()
+            .map(|(it, (from, to))| json!({"member": it, "from": from, "to": to}))
+            .collect()
+    }
 }
 
 impl AuditArguments {
@@ -99,43 +180,39 @@ impl AuditArguments {
 /// Runs `tenure audit`.
 pub(crate) fn audit(options: &Options, arguments: &AuditArguments) -> Result<(), Failure> {
     let mut report = Report::new(options)?;
-    let mut found = BTreeMap::<(String, u64), Value>::new();
-    let mut count = 0;
+    let mut listing = Listing::default();
+    let mut periods = Periods::default();
     let mut gaps = 0_u64;
     arguments.for_each_line(|mut line| {
         if line["call"] == "AuditGap" && gaps < MAX_LISTED_GAPS {
             eprintln!("Member {} has lost lines before {}.", line["member"], line["time"]);
         }
         gaps += u64::from(!line.is_object() || line["call"] == "AuditGap");
+        periods.add(&line);
         let Some(write) = arguments.find(&line).cloned() else { return };
         for field in ["key", "range_end"] {
             line[field] = write[field].clone();
         }
         line["operation"] = write.get("op").unwrap_or(&write["call"]).clone();
         line["writes"] = Value::Null;
-        // A member that was down logs an ending late, so the earliest line has the right time.
-        let is_same = |other: &Value| ["call", "revision"].iter().all(|it| other[it] == line[it]);
-        if is_ending(&line) {
-            found.retain(|(time, _), other| !is_same(other) || **time <= *text(&line, "time"));
-            if found.values().any(is_same) {
-                return;
-            }
-        }
-        count += 1;
-        found.insert((text(&line, "time").to_owned(), count), line);
-        if found.len() > arguments.limit.max(1) {
-            found.pop_first();
-        }
+        listing.add(line, arguments.limit.max(1));
     })?;
     if gaps > 0 {
         eprintln!("The files have {gaps} gaps or unreadable lines, so writes may be missing.");
     }
+    let (mut found, omitted) = listing.finish();
     if found.is_empty() {
         let message = "no such write is in these files; each member logs only its own clients";
-        return Err(Failure::new(exit::ERROR, message));
+        return Err(Failure::new(exit::ERROR, format!("{message}\n{}", periods.describe())));
     }
-    attribute(arguments, found.values_mut().filter(|it| is_ending(it)).collect())?;
-    report.table("writes", found.values().map(row));
+    attribute(arguments, found.iter_mut().filter(|it| is_ending(it)).collect())?;
+    report.table("writes", found.iter().map(row));
+    if omitted > 0 {
+        report.say(format!("Earlier writes that are omitted: {omitted}. --limit shows more."));
+    }
+    report.say(periods.describe());
+    report.field("omitted", omitted);
+    report.field("periods", periods.to_json());
     report.field("gaps", gaps);
     report.print()
 }
@@ -209,9 +286,23 @@ fn row(line: &Value) -> Row {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
+
+    #[test]
+    fn unknown_outcomes_do_not_displace_certain_writes() {
+        let mut listing = Listing::default();
+        for (time, call, result) in [
+            ("2", "LeaseEnded", "OK"),
+            ("1", "LeaseEnded", "OK"),
+            ("3", "DeleteRange", "Canceled"),
+            ("4", "DeleteRange", "Canceled"),
+        ] {
+            listing.add(json!({"time": time, "call": call, "result": result}), 1);
+        }
+        let (lines, omitted) = listing.finish();
+        let times: Vec<_> = lines.iter().map(|line| text(line, "time")).collect();
+        assert_eq!((times, omitted), (vec!["1", "4"], 1));
+    }
 
     #[test]
     fn a_confirmed_revocation_outranks_one_with_an_unknown_outcome() {
