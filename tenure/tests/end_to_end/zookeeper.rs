@@ -79,6 +79,11 @@ impl Session {
         self.stream.local_addr().expect("it is connected").to_string()
     }
 
+    /// Ends the connection with a TCP reset.
+    pub(crate) fn reset(self) {
+        self.stream.set_zero_linger().expect("it is connected");
+    }
+
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
         // The test notices a closed connection when it reads.
         let _ = self.stream.write_all(bytes).await;

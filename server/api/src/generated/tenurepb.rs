@@ -2,7 +2,7 @@
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Client {
     /// IP:PORT; only the IP address if there are very many clients; "local" for a Unix socket; empty
-    /// for all other clients.
+    /// for all other clients, or for all other clients of the user.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
     /// "grpc", "http" or "zookeeper".
@@ -38,6 +38,10 @@ pub struct LoadRow {
     /// The leases and ZooKeeper sessions that exist now, and were last renewed through this member.
     #[prost(uint64, tag = "9")]
     pub leases: u64,
+    /// Whether the row includes load that got no row of its own, and so belongs to a longer prefix or
+    /// to a more specific client.
+    #[prost(bool, tag = "10")]
+    pub is_coarse: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LoadResponse {

@@ -153,7 +153,7 @@ fn client(origin: &Origin) -> pb::Client {
     }
 }
 
-fn load_row(LoadRow { origin, prefix, load }: LoadRow) -> pb::LoadRow {
+fn load_row(LoadRow { origin, prefix, load, is_coarse }: LoadRow) -> pb::LoadRow {
     let Load { requests, writes, refused, received_bytes, sent_bytes, watches, leases } = load;
     pb::LoadRow {
         client: Some(client(&origin)),
@@ -165,6 +165,7 @@ fn load_row(LoadRow { origin, prefix, load }: LoadRow) -> pb::LoadRow {
         sent_bytes,
         watches,
         leases,
+        is_coarse,
     }
 }
 

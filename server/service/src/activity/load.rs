@@ -1,15 +1,16 @@
 //! The recent load by client and prefix, for `tenure top`.
 //!
-//! The table is bounded by getting coarser as it fills: a request without a row of its own counts
-//! for a shorter prefix, then for its host, and at last for all other clients. So no request is
-//! lost, and nothing is evicted. A new table begins every period, and a busy client is among the
-//! first to get a row in it.
+//! The table is bounded by getting coarser: a request without a row of its own counts for a shorter
+//! prefix, then for its host, then for its user, and at last for all other clients. So no request
+//! is lost, and nothing is evicted. Each user and host has its own share of the rows at each of
+//! these levels. A new table begins every period.
 
 use std::hash::BuildHasher;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 use tokio::time::{Duration, Instant};
 
+use super::load_shares::{Level, Shares};
 use super::origin::{Address, Origin};
 
 /// The time after which a new table begins. A report covers the current and the previous period.
@@ -57,9 +58,11 @@ pub struct LoadRow {
     pub prefix: Box<[u8]>,
     /// The load, which no other row includes.
     pub load: Load,
+    /// Whether the row includes load of a longer prefix, or of a more specific client.
+    pub is_coarse: bool,
 }
 
-/// The load by client and prefix, in fewer than 17,500 rows.
+/// The load by client and prefix, in fewer than 18,000 rows.
 #[derive(Default)]
 pub struct LoadTable {
     rows: Vec<LoadRow>,
@@ -68,6 +71,7 @@ pub struct LoadTable {
     hasher: DefaultHashBuilder,
     /// The position of the row that was used last. Pipelined requests mostly need it again.
     last_used: usize,
+    shares: Shares,
 }
 
 impl LoadTable {
@@ -75,39 +79,69 @@ impl LoadTable {
     pub fn add(&mut self, origin: &Origin, key: &[u8], load: &Load) {
         let key = &key[..key.len().min(MAX_PREFIX_BYTES)];
         let [one, two, three] = directories(key);
-        if self.try_add(origin, if three.is_empty() { key } else { three }, load, 1 << 10)
-            || self.try_add(origin, two, load, 4 << 10)
+        let precise = if three.is_empty() { key } else { three };
+        // A coarse row shows that its client gets no further precise ones.
+        if !(self.find(origin, precise)
+            || self.find(origin, two) && self.rows[self.last_used].is_coarse)
         {
-            return;
-        }
-        let host = Origin { address: origin.address.host(), ..origin.clone() };
-        let others = Origin::new(Address::Unknown, origin.protocol);
-        let _ = self.try_add(&host, one, load, 12 << 10)
-            || self.try_add(&host, b"", load, 16 << 10)
-            || self.try_add(&others, one, load, 17 << 10)
-            || self.try_add(&others, b"", load, usize::MAX);
-    }
-
-    /// Adds `load` to a row, unless the row is new and the table has `max_rows` already.
-    fn try_add(&mut self, origin: &Origin, prefix: &[u8], load: &Load, max_rows: usize) -> bool {
-        let matches = |row: &LoadRow| row.origin == *origin && *row.prefix == *prefix;
-        if !self.rows.get(self.last_used).is_some_and(matches) {
-            let LoadTable { rows, positions, hasher, last_used } = self;
-            let hash = hasher.hash_one((origin, prefix));
-            if let Some(&at) = positions.find(hash, |&at| matches(&rows[at])) {
-                *last_used = at;
-            } else if rows.len() < max_rows {
-                *last_used = rows.len();
-                let load = Load::default();
-                rows.push(LoadRow { origin: origin.clone(), prefix: prefix.into(), load });
-                let rehash = |&at: &usize| hasher.hash_one((&rows[at].origin, &*rows[at].prefix));
-                positions.insert_unique(hash, *last_used, rehash);
-            } else {
-                return false;
-            }
+            self.find_or_insert(origin, [one, two, precise], load.refused > 0);
         }
         self.rows[self.last_used].load.add(load);
+    }
+
+    /// Points `last_used` to the row for `origin` and `prefix`, and returns whether it exists.
+    fn find(&mut self, origin: &Origin, prefix: &[u8]) -> bool {
+        let LoadTable { rows, positions, hasher, last_used, .. } = self;
+        let matches = |row: &LoadRow| row.origin == *origin && *row.prefix == *prefix;
+        if !rows.get(*last_used).is_some_and(matches) {
+            let hash = hasher.hash_one((origin, prefix));
+            let Some(&at) = positions.find(hash, |&at| matches(&rows[at])) else { return false };
+            *last_used = at;
+        }
         true
+    }
+
+    /// Points `last_used` to the most precise row that exists, or for which `client` has a share.
+    #[cold]
+    fn find_or_insert(&mut self, client: &Origin, prefixes: [&[u8]; 3], is_refused: bool) {
+        let [one, two, precise] = prefixes;
+        let host = Origin { address: client.address.host(), ..client.clone() };
+        let user = Origin { address: Address::Unknown, ..client.clone() };
+        let others = Origin::new(Address::Unknown, client.protocol);
+        let candidates = [
+            (Level::Precise, client, precise),
+            (Level::Connection, client, two),
+            (Level::HostDirectory, &host, one),
+            (Level::Host, &host, b""),
+            (Level::UserDirectory, &user, one),
+            (Level::User, &user, b""),
+            (Level::Directory, &others, one),
+            (Level::Rest, &others, b""),
+        ];
+        for (level, origin, prefix) in candidates {
+            if !self.find(origin, prefix) {
+                if !self.shares.take(level, client, is_refused) {
+                    continue;
+                }
+                self.insert(origin, prefix);
+            }
+            self.rows[self.last_used].is_coarse |= origin != client || prefix != precise;
+            return;
+        }
+        unreachable!("the last level has no limit");
+    }
+
+    fn insert(&mut self, origin: &Origin, prefix: &[u8]) {
+        let LoadTable { rows, positions, hasher, last_used, .. } = self;
+        *last_used = rows.len();
+        rows.push(LoadRow {
+            origin: origin.clone(),
+            prefix: prefix.into(),
+            load: Load::default(),
+            is_coarse: false,
+        });
+        let hash = |&at: &usize| hasher.hash_one((&rows[at].origin, &*rows[at].prefix));
+        positions.insert_unique(hash(last_used), *last_used, hash);
     }
 
     /// The rows, in no particular order.
@@ -172,9 +206,13 @@ mod tests {
     use crate::activity::origin::Protocol;
 
     fn add(table: &mut LoadTable, host: u32, key: &str) {
-        let origin =
-            Origin::new(Address::Connection(Ipv4Addr::from(host).into(), 1), Protocol::Grpc);
-        table.add(&origin, key.as_bytes(), &Load { requests: 1, ..Load::default() });
+        add_as(table, host, None, 0, key);
+    }
+
+    fn add_as(table: &mut LoadTable, host: u32, user: Option<&str>, refused: u64, key: &str) {
+        let address = Address::Connection(Ipv4Addr::from(host).into(), 1);
+        let origin = Origin { user: user.map(Into::into), ..Origin::new(address, Protocol::Grpc) };
+        table.add(&origin, key.as_bytes(), &Load { requests: 1, refused, ..Load::default() });
     }
 
     fn requests(table: &LoadTable, matches: impl Fn(&LoadRow) -> bool) -> u64 {
@@ -195,11 +233,36 @@ mod tests {
     }
 
     #[test]
+    fn no_flood_takes_the_precise_row_of_another_client() {
+        // The flood's number of hosts, its user, whether it is refused, and the victim's user.
+        for (hosts, user, refused, victim) in [
+            (1, None, 0, None),
+            (1, Some("app"), 0, Some("app")),
+            (20_000, None, 1, None),
+            (20_000, Some("noisy"), 0, Some("quiet")),
+            (20_000, None, 0, Some("quiet")),
+        ] {
+            let mut table = LoadTable::default();
+            for number in 0..20_000 {
+                add_as(&mut table, 1 + number % hosts, user, refused, &format!("/{number}/a/b/c"));
+            }
+            assert!(table.rows().any(|row| row.is_coarse));
+            add_as(&mut table, 0, victim, 0, "/app/a/b/c");
+            let is_precise = |it: &LoadRow| *it.prefix == *b"/app/a/b/" && !it.is_coarse;
+            assert_eq!(requests(&table, is_precise), 1, "{hosts} {user:?} {refused}");
+        }
+    }
+
+    #[test]
     fn any_number_of_clients_and_prefixes_is_counted_in_bounded_rows() {
         let mut table = LoadTable::default();
-        (0..40_000).for_each(|number| add(&mut table, number, &format!("/{number}/key")));
-        assert!(table.rows().count() < 17_500);
-        assert_eq!(requests(&table, |_| true), 40_000);
+        for number in 0..60_000 {
+            let user = (number % 2 == 0).then(|| number.to_string());
+            let refused = (number % 3 == 0).into();
+            add_as(&mut table, number, user.as_deref(), refused, &format!("/{number}/a/b/key"));
+        }
+        assert!(table.rows().count() < 18_000);
+        assert_eq!(requests(&table, |_| true), 60_000);
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod describe;
 mod effect;
 mod holders;
 mod load;
+mod load_shares;
 mod log;
 mod origin;
 mod record;

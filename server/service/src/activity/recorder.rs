@@ -124,7 +124,13 @@ impl Recorder {
             sent_bytes: if record.may_last { 0 } else { record.response_bytes },
             ..Load::default()
         };
-        self.load().at(ended).add(&record.origin, &record.key, &load);
+        if record.has_claimed_user() {
+            // An invented name must neither get rows of its own, nor use up those of a user.
+            let origin = Origin::new(record.origin.address, record.origin.protocol);
+            self.load().at(ended).add(&origin, &record.key, &load);
+        } else {
+            self.load().at(ended).add(&record.origin, &record.key, &load);
+        }
         self.log.write(record, ended);
         if let Some(audit) = self.options.audit.as_ref().filter(|audit| audit.wants(record)) {
             if record.is_proposed() {

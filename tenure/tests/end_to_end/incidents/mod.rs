@@ -1,6 +1,7 @@
 //! An operator finds the client behind an incident, and stops it.
 
 mod audit_log;
+mod evidence;
 mod logs;
 mod questions;
 mod tenants;

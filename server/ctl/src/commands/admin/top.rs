@@ -1,6 +1,6 @@
 //! The command `top`, which ranks the clients, users and prefixes of the whole cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::net::SocketAddr;
 
@@ -11,8 +11,8 @@ use super::report::{Cell, Report, Row};
 use crate::Failure;
 use crate::options::Options;
 
-/// The number of rows from which a member shortens the prefixes of new rows.
-const MAX_PRECISE_ROWS: usize = 1024;
+/// The maximum number of clients that the warning about coarse rows names.
+const MAX_NAMED_CLIENTS: usize = 3;
 
 /// Arguments of `top`.
 #[derive(Clone, Debug, clap::Args)]
@@ -214,22 +214,58 @@ pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(
         };
         report.table(group.name(), ranking.into_iter().take(arguments.limit).map(row));
     }
-    let coarse = received.iter().filter(|(_, it)| it.rows.len() >= MAX_PRECISE_ROWS);
-    let rows = coarse.flat_map(|(_, it)| &it.rows);
-    let above = rows.filter(|it| {
-        (1..prefix.len()).contains(&it.prefix.len())
-            && it.prefix.ends_with(b"/")
-            && prefix.starts_with(&it.prefix)
-    });
-    if let requests @ 1.. = above.map(|row| row.requests).sum::<u64>() {
-        eprintln!("With so many prefixes, up to {requests} requests count only for a shorter one.");
+    let rows = received.iter().flat_map(|(_, it)| &it.rows);
+    let warning = coarseness_warning(rows, prefix);
+    report.field("is_coarse", warning.is_some());
+    if let Some(warning) = warning {
+        eprintln!("{warning}");
     }
     report.print().and(completeness)
+}
+
+/// Describes the load that may be in `directory`, but has lost a part of its prefix or its client.
+fn coarseness_warning<'a>(
+    rows: impl Iterator<Item = &'a LoadRow>,
+    directory: &[u8],
+) -> Option<String> {
+    let may_be_within =
+        |row: &LoadRow| is_within(&row.prefix, directory) || directory.starts_with(&row.prefix);
+    let coarse: Vec<_> = rows.filter(|row| row.is_coarse && may_be_within(row)).collect();
+    let name = |it: &Client| if it.user.is_empty() { host(it) } else { it.user.clone() };
+    let names: BTreeSet<_> = coarse.iter().flat_map(|row| &row.client).map(name).collect();
+    let mut listed: Vec<_> = names
+        .iter()
+        .take(MAX_NAMED_CLIENTS)
+        .map(|it| tenure_usage::escape(it.as_bytes()))
+        .collect();
+    if names.len() > MAX_NAMED_CLIENTS {
+        listed.push(format!("and {} more", names.len() - MAX_NAMED_CLIENTS).into());
+    }
+    let requests: u64 = coarse.iter().map(|row| row.requests).sum();
+    let held: u64 = coarse.iter().map(|row| row.watches + row.leases).sum();
+    (!coarse.is_empty()).then(|| {
+        format!(
+            "Some clients have too many prefixes or connections: {}.\nUp to {requests} requests \
+             and {held} watches or leases count only for a shorter prefix, or without their \
+             address, and may be missing here.",
+            listed.join(", ")
+        )
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_coarse_row_is_reported_for_each_directory_that_it_may_hide() {
+        let warns = |prefix: &'static str, is_coarse| {
+            let row = LoadRow { prefix: prefix.into(), is_coarse, ..LoadRow::default() };
+            coarseness_warning([&row].into_iter(), b"/app/db/").is_some()
+        };
+        assert!(warns("", true) && warns("/app/", true) && warns("/app/db/", true));
+        assert!(!warns("", false) && !warns("/other/", true));
+    }
 
     #[test]
     fn an_argument_selects_one_directory() {
