@@ -5,10 +5,12 @@ use tenure_api::pb::tenurepb as pb;
 use tenure_api::pb::tenurepb::quota::Kind;
 use tenure_kv::{Owner, ReadPoint};
 use tenure_service::activity::{Address, Load, LoadRow, Origin};
-use tenure_service::{Executed, HeldKey, Service, SpaceReport};
+use tenure_service::{Error, Executed, HeldKey, Service, SpaceReport};
 use tenure_store::znodes::Limit;
-use tenure_store::{Access, Caller, QuotaCommand, QuotaLimits, Snapshot};
-use tenure_usage::{Entry, Query, Size};
+use tenure_store::{
+    Access, Caller, QuotaCommand, QuotaLimits, QuotaRejection, Rejection, Snapshot,
+};
+use tenure_usage::{Entry, Query, Size, escape};
 use tonic::{Request, Response, Status};
 
 use crate::convert::to_status;
@@ -92,7 +94,10 @@ impl AdminService {
     ) -> Result<Response<pb::SetQuotaResponse>, Status> {
         let service = self.service_for(&request)?;
         let command = quota_command(request.into_inner().quota.unwrap_or_default())?;
-        let Executed { revision, .. } = service.execute(command, 0).await.map_err(to_status)?;
+        let Executed { revision, .. } = match service.execute(command.clone(), 0).await {
+            Ok(executed) => executed,
+            Err(error) => return Err(quota_status(&service, &command, error).await),
+        };
         Ok(Response::new(pb::SetQuotaResponse { header: Some(self.handle.header(revision)) }))
     }
 
@@ -193,6 +198,24 @@ fn quota_command(quota: pb::Quota) -> Result<QuotaCommand, Status> {
             Err(Status::invalid_argument("tenure: set the quotas of znodes with zkCli's setquota"))
         }
     }
+}
+
+/// Converts the error of a quota's command. A replicated rejection has no room for the prefix that
+/// overlaps, so that is looked up here.
+async fn quota_status(service: &Service, command: &QuotaCommand, error: Error) -> Status {
+    let is_overlap = matches!(error, Error::Rejected(Rejection::Quota(QuotaRejection::Overlap)));
+    let status = to_status(error);
+    if is_overlap
+        && let QuotaCommand::SetQuota(prefix, _) = command
+        && let Ok((state, _)) = service.state().await
+        && let Some((other, _)) = state
+            .quotas()
+            .prefixes()
+            .find(|(it, _)| it.starts_with(prefix) || prefix.starts_with(it))
+    {
+        return Status::new(status.code(), format!("{}: {}", status.message(), escape(other)));
+    }
+    status
 }
 
 fn visible_quotas(service: &Service, state: &Snapshot) -> Vec<pb::Quota> {

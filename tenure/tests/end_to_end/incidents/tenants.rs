@@ -13,7 +13,8 @@ async fn a_quota_stops_only_the_growth_of_its_prefix_and_survives_a_restore() {
     site.run(&format!("quota set /app/ --keys 1 --bytes 10 {ROOT}"));
     site.run(&format!("quota set /hidden/ --bytes 1GiB {ROOT}"));
     site.run(&format!("quota set-rate ann --writes 1000 {ROOT}"));
-    site.assert_fails(&format!("quota set /app/inner/ --keys 1 {ROOT}"), "overlaps");
+    site.assert_fails(&format!("quota set /app/inner/ --keys 1 {ROOT}"), "a quota: /app/");
+    site.assert_fails(&format!("quota set /hid --keys 1 {ROOT}"), "a quota: /hidden/");
     site.assert_fails(&format!("quota remove /ap {ROOT}"), "no such quota");
     site.assert_fails(&format!("quota set-rate nobody --writes 1 {ROOT}"), "no user");
     site.assert_fails(&format!("quota set-rate digest:%C3%A9 --writes 1 {ROOT}"), "percent");
@@ -46,6 +47,25 @@ async fn a_quota_stops_only_the_growth_of_its_prefix_and_survives_a_restore() {
     site.assert_fails(&format!("put /app/b 1 {ANN}"), "no more keys");
     site.run(&format!("quota remove /app/ {ROOT}"));
     site.run(&format!("put /app/b 1 {ANN}"));
+}
+
+#[tokio::test]
+async fn a_command_changes_only_the_limit_that_it_names() {
+    let site = Site::start(1, &[]).await;
+    for (command, count, table, fields) in [
+        ("set /app/", "--keys", "prefixes", ["max_keys", "max_bytes"]),
+        ("set-rate ann", "--writes", "users", ["writes_per_second", "bytes_per_second"]),
+    ] {
+        for (flags, limits) in [
+            (format!("{count} 500 --bytes 1.5MB"), [Some(500), Some(1_500_000)]),
+            (format!("{count} 100"), [Some(100), Some(1_500_000)]),
+            ("--bytes 1kB".to_owned(), [Some(100), Some(1000)]),
+            (format!("{count} unlimited"), [None, Some(1000)]),
+        ] {
+            let output = site.json(&format!("quota {command} {flags}"), |_| true).await;
+            assert_eq!(fields.map(|field| output[table][0][field].as_u64()), limits, "{flags}");
+        }
+    }
 }
 
 #[tokio::test]

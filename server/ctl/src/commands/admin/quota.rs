@@ -37,14 +37,14 @@ pub enum QuotaCommand {
 #[derive(Clone, Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
 pub struct SetArguments {
-    /// The prefix, whose previous limits are replaced
+    /// The prefix. A limit that is not given stays as it is
     prefix: OsString,
-    /// The maximum number of keys
-    #[arg(long, value_name = "COUNT", group = "limits")]
-    keys: Option<u64>,
-    /// The maximum size of the keys and their values, such as 500MB or 2GiB
-    #[arg(long, value_name = "SIZE", value_parser = size, group = "limits")]
-    bytes: Option<u64>,
+    /// The maximum number of keys, or "unlimited"
+    #[arg(long, value_name = "COUNT", value_parser = count_limit, group = "limits")]
+    keys: Option<Limit>,
+    /// The maximum size of the keys and their values, such as 500MB or 1.5GiB, or "unlimited"
+    #[arg(long, value_name = "SIZE", value_parser = size_limit, group = "limits")]
+    bytes: Option<Limit>,
     /// Set the quota even if the prefix has only znodes, which it does not limit
     #[arg(long)]
     force: bool,
@@ -54,14 +54,15 @@ pub struct SetArguments {
 #[derive(Clone, Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
 pub struct RateArguments {
-    /// The user; for ZooKeeper's clients sasl:NAME, x509:SUBJECT or digest:NAME
+    /// The user; for ZooKeeper's clients sasl:NAME, x509:SUBJECT or digest:NAME. A limit that is
+    /// not given stays as it is
     name: String,
-    /// The maximum number of writes per second
-    #[arg(long, value_name = "COUNT", group = "limits")]
-    writes: Option<u64>,
-    /// The maximum size of the writes per second, such as 1MB
-    #[arg(long, value_name = "SIZE", value_parser = size, group = "limits")]
-    bytes: Option<u64>,
+    /// The maximum number of writes per second, or "unlimited"
+    #[arg(long, value_name = "COUNT", value_parser = count_limit, group = "limits")]
+    writes: Option<Limit>,
+    /// The maximum size of the writes per second, such as 1MB, or "unlimited"
+    #[arg(long, value_name = "SIZE", value_parser = size_limit, group = "limits")]
+    bytes: Option<Limit>,
     /// Set the rate even if there is no such user, as for the common name of a certificate
     #[arg(long)]
     force: bool,
@@ -74,7 +75,22 @@ pub struct NameArguments {
     name: OsString,
 }
 
-/// Parses a number of bytes with an optional decimal or binary unit.
+/// A new limit; `None` lifts it.
+#[derive(Clone, Copy, Debug)]
+struct Limit(Option<u64>);
+
+const UNLIMITED: &str = "unlimited";
+
+fn count_limit(text: &str) -> Result<Limit, &'static str> {
+    let count = (text != UNLIMITED).then(|| text.parse()).transpose();
+    count.map(Limit).map_err(|_| "expected a whole number, or \"unlimited\"")
+}
+
+fn size_limit(text: &str) -> Result<Limit, &'static str> {
+    (text != UNLIMITED).then(|| size(text)).transpose().map(Limit)
+}
+
+/// Parses a size with an optional decimal or binary unit, and rounds it down to whole bytes.
 fn size(text: &str) -> Result<u64, &'static str> {
     let number = text.trim_end_matches(char::is_alphabetic);
     let unit = text[number.len()..].to_ascii_lowercase();
@@ -83,17 +99,23 @@ fn size(text: &str) -> Result<u64, &'static str> {
         "k" => 1_000,
         "m" => 1_000_000,
         "g" => 1_000_000_000,
+        "t" => 1_000_000_000_000,
         "ki" => 1 << 10,
         "mi" => 1 << 20,
         "gi" => 1 << 30,
-        _ => return Err("expected one of the units kB, MB, GB, KiB, MiB and GiB"),
+        "ti" => 1 << 40,
+        _ => return Err("expected a unit such as kB, MB, GB, KiB, MiB or GiB, or \"unlimited\""),
     };
-    number
-        .trim()
-        .parse()
-        .ok()
-        .and_then(|it| factor.checked_mul(it))
-        .ok_or("expected a whole number")
+    let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
+    if factor == 1 && !fraction.is_empty() {
+        return Err("expected a whole number of bytes");
+    }
+    let scale = || {
+        let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+        let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+        (digits.checked_mul(factor.into())? / divisor).try_into().ok()
+    };
+    scale().ok_or("expected a size such as 500MB or 1.5GiB")
 }
 
 /// Runs `tenure quota`.
@@ -109,19 +131,14 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
             if !arguments.force {
                 refuse_znodes(&options, quota.name.clone()).await?;
             }
-            set(&options, Quota { max_count: arguments.keys, max_bytes: arguments.bytes, ..quota })
-                .await
+            change(&options, quota, arguments.keys, arguments.bytes).await
         }
         QuotaCommand::SetRate(WithOptions { arguments, options }) => {
             if !arguments.force {
                 require_user(&options, &arguments.name).await?;
             }
             let quota = named(QuotaKind::User, arguments.name.into());
-            set(
-                &options,
-                Quota { max_count: arguments.writes, max_bytes: arguments.bytes, ..quota },
-            )
-            .await
+            change(&options, quota, arguments.writes, arguments.bytes).await
         }
         QuotaCommand::Remove(it) => {
             set(&it.options, named(QuotaKind::Prefix, it.arguments.name)).await
@@ -181,6 +198,20 @@ async fn require_user(options: &Options, name: &str) -> Result<(), Failure> {
     Err(Failure::new(exit::ERROR, format!("there is no user {name}\n{hint}")))
 }
 
+/// Sets the given limits of `quota`, and keeps the others. `SetQuota` itself replaces both.
+async fn change(
+    options: &Options,
+    mut quota: Quota,
+    count: Option<Limit>,
+    bytes: Option<Limit>,
+) -> Result<(), Failure> {
+    let is_same = |it: &Quota| it.kind == quota.kind && it.name == quota.name;
+    let current = list(options).await?.into_iter().find(is_same).unwrap_or_default();
+    quota.max_count = count.map_or(current.max_count, |it| it.0);
+    quota.max_bytes = bytes.map_or(current.max_bytes, |it| it.0);
+    set(options, quota).await
+}
+
 async fn set(options: &Options, quota: Quota) -> Result<(), Failure> {
     let report = Report::new(options)?;
     let request = SetQuotaRequest { quota: Some(quota.clone()) };
@@ -227,4 +258,25 @@ fn show(mut report: Report, quotas: &[Quota], if_empty: &str) -> Result<(), Fail
         report.say(if_empty);
     }
     report.print()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_may_have_a_fraction() {
+        for (text, bytes) in [
+            ("1.5GB", 1_500_000_000),
+            ("4.1 kB", 4100),
+            ("0.5KiB", 512),
+            ("1.1KiB", 1126),
+            ("7", 7),
+        ] {
+            assert_eq!(size(text), Ok(bytes), "{text}");
+        }
+        for text in ["1.5", "GB", ".GB", "1.2.3MB", "-1MB", "1XB", "99999999999999GB"] {
+            assert!(size(text).is_err(), "{text}");
+        }
+    }
 }
