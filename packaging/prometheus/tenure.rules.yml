@@ -53,6 +53,14 @@ groups:
         annotations:
           summary: "the state of {{ $labels.instance }} takes more than 80 % of the quota"
           description: Compact the history (--auto-compaction-retention), delete keys, or raise --quota-backend-bytes.
+      - alert: TenureTenantQuotaNearlyUsed
+        # A limit of zero closes a prefix on purpose.
+        expr: tenure_quota_used_bytes{job="tenure"} / (tenure_quota_limit_bytes > 0) > 0.8 or tenure_quota_used_keys{job="tenure"} / (tenure_quota_limit_keys > 0) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the {{ $labels.kind }} {{ $labels.name }} has used {{ $value | humanizePercentage }} of its quota"
+          description: At the limit, its writes are refused. Find its largest keys with `tenure du`, or raise the quota.
       - alert: TenureMemoryNearlyUsed
         expr: tenure_space_used_bytes{job="tenure", limit="memory"} / tenure_space_limit_bytes > 0.8
         for: 5m

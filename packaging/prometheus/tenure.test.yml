@@ -73,6 +73,23 @@ tests:
           - { labels: '{alertname="TenureSlowDisk"}', value: 1 }
           - { labels: '{alertname="TenureCallsFail"}', value: 1 }
           - { labels: '{alertname="TenureFewPlacesForClients"}', value: 1 }
+  - name: a quota is reported before either of its limits is reached
+    interval: 1m
+    input_series:
+      - { series: 'tenure_quota_used_bytes{job="tenure", kind="prefix", name="/large/"}', values: "90x10" }
+      - { series: 'tenure_quota_limit_bytes{job="tenure", kind="prefix", name="/large/"}', values: "100x10" }
+      - { series: 'tenure_quota_used_keys{job="tenure", kind="subtree", name="/many"}', values: "90x10" }
+      - { series: 'tenure_quota_limit_keys{job="tenure", kind="subtree", name="/many"}', values: "100x10" }
+      - { series: 'tenure_quota_used_bytes{job="tenure", kind="prefix", name="/small/"}', values: "70x10" }
+      - { series: 'tenure_quota_limit_bytes{job="tenure", kind="prefix", name="/small/"}', values: "100x10" }
+      - { series: 'tenure_quota_used_keys{job="tenure", kind="prefix", name="/closed/"}', values: "1x10" }
+      - { series: 'tenure_quota_limit_keys{job="tenure", kind="prefix", name="/closed/"}', values: "0x10" }
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="TenureTenantQuotaNearlyUsed", name="/large/"}', value: 1 }
+          - { labels: '{alertname="TenureTenantQuotaNearlyUsed", name="/many"}', value: 1 }
   - name: a gap is reported although no counter has been seen to increase
     interval: 1m
     input_series:

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::http::get;
+use crate::process::tenure;
 
 fn packaged(file: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging").join(file);
@@ -80,6 +81,10 @@ async fn every_metric_of_the_dashboard_and_the_alerts_is_exported() {
     let bucket = tempfile::tempdir().expect("a directory");
     let url = format!("--backup-url=file://{}", bucket.path().display());
     let cluster = Cluster::with_flags(1, &[&url, "--backup-unencrypted", "--peer-auto-tls"]).await;
+    let mut set_quota = tenure();
+    set_quota.args(["quota", "set", "/app/", "--keys=1", "--bytes=1", "--command-timeout=1m"]);
+    let output = set_quota.args(["--endpoints", &cluster.endpoints()]).output().expect("it starts");
+    assert!(output.status.success(), "{output:?}");
     let (status, text) = get(cluster.members[0].client_port, "/metrics").await;
     assert_eq!(status, 200);
     let exported: BTreeSet<&str> =

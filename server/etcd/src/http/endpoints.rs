@@ -118,6 +118,7 @@ async fn metrics(State(handle): State<Handle>) -> Response {
     match handle.status().await {
         Ok(status) => {
             let service = &handle.service;
+            let state = service.state().await.ok().map(|(state, _)| state);
             let auth_revision = service.users().borrow().revision();
             let writes = service.writes().usage();
             let clients = service.memory().usage();
@@ -127,6 +128,7 @@ async fn metrics(State(handle): State<Handle>) -> Response {
                 cached_bytes,
                 disk_headroom_bytes,
                 status,
+                state,
                 auth_revision,
                 feature_level: service.member().feature_level(),
                 backup: service.member().metrics().backup.clone(),

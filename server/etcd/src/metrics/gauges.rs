@@ -11,9 +11,9 @@ use tenure_raft::NodeId;
 use tenure_runtime::metrics::BackupMetrics;
 use tenure_service::admission::memory_budget::Usage;
 use tenure_service::{Limit, WatchGauges};
-use tenure_store::OperationCounts;
+use tenure_store::{OperationCounts, Snapshot};
 
-use super::space;
+use super::{quotas, space};
 use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
 
 /// The member's status at the time of a scrape, from which the gauges are computed.
@@ -23,6 +23,8 @@ pub(crate) struct ScrapeInput {
     /// The number of bytes by which the member's files can still grow, if that is known.
     pub(crate) disk_headroom_bytes: Option<u64>,
     pub(crate) status: tenure_kv::Status,
+    /// The member's state; `None` until it has caught up.
+    pub(crate) state: Option<Snapshot>,
     pub(crate) auth_revision: u64,
     pub(crate) feature_level: u8,
     pub(crate) backup: BackupMetrics,
@@ -53,6 +55,9 @@ pub(super) fn collect(moment: &ScrapeInput, watches: &WatchGauges, local_ranges:
     gauges.load(moment, watches);
     gauges.refusals(&moment.refusals);
     gauges.backup(moment);
+    if let Some(state) = &moment.state {
+        quotas::register(&mut gauges.0, state);
+    }
     gauges.0
 }
 

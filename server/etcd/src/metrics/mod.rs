@@ -10,6 +10,7 @@ mod certificates;
 mod exposition;
 mod gauges;
 mod process;
+mod quotas;
 mod space;
 
 use std::sync::Arc;

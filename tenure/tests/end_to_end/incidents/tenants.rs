@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{ANN, DELETE, ROOT, Site};
+use crate::metrics::Scrape;
 use crate::zookeeper::{buffer, create, request};
 
 #[tokio::test]
@@ -65,6 +66,30 @@ async fn a_command_changes_only_the_limit_that_it_names() {
             let output = site.json(&format!("quota {command} {flags}"), |_| true).await;
             assert_eq!(fields.map(|field| output[table][0][field].as_u64()), limits, "{flags}");
         }
+    }
+}
+
+#[tokio::test]
+async fn the_usage_of_quotas_is_exported() {
+    let site = Site::start(1, &[]).await;
+    site.run(&format!("put /app/a 1234 {ANN}"));
+    site.run(&format!("quota set /app/ --keys 5 --bytes 12 {ROOT}"));
+    let mut session = site.session(40_000).await;
+    for (path, data) in [
+        ("/solr", "abc"),
+        ("/zookeeper/quota/solr", ""),
+        ("/zookeeper/quota/solr/zookeeper_limits", "count=7,bytes=9"),
+        ("/zookeeper/quota/solr/zookeeper_stats", "count=0,bytes=0"),
+    ] {
+        assert_eq!(session.call(&create(path, data.as_bytes(), 0)).await, 0, "{path}");
+    }
+    let scrape = Scrape::from_port(site.cluster.members[0].client_port).await;
+    for (labels, expected) in [
+        (r#"kind="prefix",name="/app/""#, [1, 5, 10, 12]),
+        (r#"kind="subtree",name="/solr""#, [1, 7, 3, 9]),
+    ] {
+        let names = ["used_keys", "limit_keys", "used_bytes", "limit_bytes"];
+        assert_eq!(names.map(|it| scrape.sum(&format!("tenure_quota_{it}"), labels)), expected);
     }
 }
 
