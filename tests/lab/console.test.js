@@ -5,6 +5,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { request } from 'node:http';
+import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { after, before, test } from 'node:test';
@@ -71,6 +72,24 @@ async function view(page, name) {
 }
 
 const bar = (region, list, hasText) => region.getByRole('list', { name: list }).getByRole('listitem').filter({ hasText });
+
+/** Opens a ZooKeeper session until the end of the test `t`, and returns its requests. */
+async function zookeeper(t) {
+  const socket = connect(PORT + 6, '127.0.0.1');
+  const int = (number) => Buffer.from(Int32Array.of(number).buffer).reverse();
+  const text = (it) => Buffer.concat([int(it.length), Buffer.from(it)]);
+  const send = (...parts) => new Promise((done) => socket.once('data', done).write(text(Buffer.concat(parts))));
+  await send(int(0), Buffer.alloc(8), int(40_000), Buffer.alloc(8), text(Buffer.alloc(16)));
+  t.after(async () => {
+    await send(int(1), int(-11));
+    socket.destroy();
+  });
+  return {
+    create: (path, flags) => send(int(1), int(1), text(path), text(''), int(1), int(31), text('world'), text('anyone'), int(flags)),
+    set: (path) => send(int(1), int(5), text(path), text(''), int(-1)),
+    watch: (path) => send(int(1), int(3), text(path), Buffer.of(1)),
+  };
+}
 
 test('a new cluster has no keys, and only the system znodes', async (t) => {
   const space = await view(await open(t), 'Space');
@@ -155,6 +174,8 @@ test('the holder of a lock is shown, and its lock can be released', async (t) =>
   const page = await open(t);
   const lock = page.getByRole('listitem').filter({ hasText: 'holds it since' });
   await lock.filter({ hasText: `lease ${BigInt(first).toString(16)}` }).filter({ hasText: '1 other waits' }).waitFor();
+  await lock.scrollIntoViewIfNeeded();
+  await lock.getByText(/^127\.0\.0\.1:\d+$/).waitFor();
   await lock.getByRole('button', { name: 'Release…' }).click();
   await page.getByText('The next one that waits gets it').waitFor();
   await button(page, 'Release it').click();
@@ -207,6 +228,45 @@ test('load is summed over all members, and polled only on the screen', async (t)
   assert.deepEqual(await bar(load, 'Prefixes', '/busy/').allTextContents(), ['/busy/ 3', '/busy/<b>/ 3']);
   await page.waitForTimeout(1500);
   assert.ok(calls.filter((url) => url.includes('/load')).length <= 3 * Math.ceil((Date.now() - began) / 5000));
+});
+
+test("the overview includes ZooKeeper's writes, watches and locks", async (t) => {
+  const EPHEMERAL_SEQUENTIAL = 3;
+  const zk = await zookeeper(t);
+  await zk.create('/mutex', 0);
+  for (let number = 0; number < 2; number++) await zk.create('/mutex/lock-', EPHEMERAL_SEQUENTIAL);
+  for (let number = 0; number < 40; number++) await zk.watch(`/watched-${number}`);
+  const page = await open(t);
+  await page.getByText(/state .* of 2 GiB \(0 %\)/).waitFor();
+  await page.locator('td[data-name=Watches]').filter({ hasText: /^4\d$/ }).waitFor();
+  const locks = await view(page, 'Locks and leases');
+  await bar(locks, 'Locks of znodes', /\/mutexsession 0x\w+ .* 1 other waits127\.0\.0\.1:/).waitFor();
+  const rate = page.getByText(/writes a second, [\d,]+ to znodes/);
+  for (const began = Date.now(); !(await rate.isVisible()); await zk.set('/mutex')) assert.ok(Date.now() - began < 30_000);
+});
+
+test('a link leads to the load, whose rows narrow it, and limits keep their units', async (t) => {
+  tenure('quota', 'set', '/decimal/', '--bytes', '500MB');
+  tenure('quota', 'set', '/binary/', '--bytes', '1.5GiB');
+  tenure('quota', 'set-rate', 'digest:app', '--writes', '500', '--bytes', '1MB');
+  // Enough writes to rank above those of the other tests.
+  for (let version = 0; version < 10; version++) {
+    tenure('put', '/decimal/k', 'v');
+    await call('kv/put', { key: btoa('/binary/k') });
+  }
+  const page = await open(t);
+  await page.getByRole('link', { name: 'Load' }).click();
+  const load = page.getByRole('region', { name: 'Load' });
+  await bar(load, 'Write rates', 'digest:app').getByText('0 of 500 writes/s · 0 B of 1 MB/s').waitFor();
+  await button(load, 'Writes').click();
+  await button(load, '/decimal/').click();
+  await bar(load, 'Prefixes', '/binary/').waitFor({ state: 'detached' });
+  assert.match((await bar(load, 'Clients', '127').allTextContents()).join(), /^127.0.0.1 grpc[^,]*$/);
+  await button(load, 'Only /decimal/ ×').click();
+  await bar(load, 'Prefixes', '/binary/').waitFor();
+  const space = await view(page, 'Space');
+  await bar(space, 'Quotas', '11 B of 500 MB').waitFor();
+  await bar(space, 'Quotas', '9 B of 1.5 GiB').waitFor();
 });
 
 test('the keyboard alone is enough', async (t) => {

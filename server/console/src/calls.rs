@@ -26,7 +26,7 @@ pub(super) const MEMBER_LIST: &str = "/v3/cluster/member/list";
 /// The path of the call that reports sizes by prefix.
 pub(super) const USAGE: &str = "/v3/tenure/usage";
 
-const CALLS: [(&str, Kind); 21] = [
+const CALLS: [(&str, Kind); 22] = [
     ("/health", Kind::Probe),
     ("/metrics", Kind::Probe),
     ("/version", Kind::Probe),
@@ -38,6 +38,7 @@ const CALLS: [(&str, Kind); 21] = [
     ("/v3/lease/leases", Kind::Read),
     ("/v3/lease/timetolive", Kind::Read),
     ("/v3/maintenance/status", Kind::Read),
+    ("/v3/tenure/holders", Kind::Read),
     ("/v3/tenure/load", Kind::Read),
     ("/v3/tenure/quota/list", Kind::Read),
     (USAGE, Kind::Read),

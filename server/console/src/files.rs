@@ -14,7 +14,7 @@ const FILES: &[(&str, &str)] = files!(
     "console/history.js" "console/keys.js" "console/links.js" "console/live.js" "console/main.js"
     "console/members.js" "console/metrics.js" "console/overview.js" "console/rights.js"
     "console/rows.js" "console/tree.js" "console/value.js" "console/znodes.js" "console/bars.js"
-    "console/space.js" "console/top.js"
+    "console/space.js" "console/top.js" "console/holders.js"
 );
 
 /// Returns the content type and the content of the file `name`. The empty name selects

@@ -68,6 +68,24 @@ export function size(bytes) {
   return `${number >= 10 || step === 0 ? Math.round(number) : number.toFixed(1)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][step]}`;
 }
 
+/**
+ * Formats a usage and its limit, such as `1.2 MB of 500 MB`. The cluster stores only the number of
+ * bytes, so the units are decimal or binary, whichever gives the limit fewer digits.
+ * @param {number} used
+ * @param {number} limit
+ */
+export function sizeOfLimit(used, limit) {
+  const scale = (/** @type {number} */ bytes, /** @type {number} */ base) => {
+    const step = [4, 3, 2, 1].find((power) => bytes >= base ** power) ?? 0;
+    return { number: bytes / base ** step, unit: (base === 1000 ? ['B', 'kB', 'MB', 'GB', 'TB'] : ['B', 'KiB', 'MiB', 'GiB', 'TiB'])[step] };
+  };
+  const digits = (/** @type {number} */ base) => String(scale(limit, base).number).length;
+  const base = digits(1024) < digits(1000) ? 1024 : 1000;
+  const usage = scale(Math.ceil(used), base);
+  const max = scale(limit, base);
+  return `${Number(usage.number.toFixed(usage.number < 10 ? 1 : 0))} ${usage.unit} of ${Number(max.number.toFixed(3))} ${max.unit}`;
+}
+
 /** Formats a number as an integer with thousands separators. @param {number} number */
 export const count = (number) => Math.round(number).toLocaleString('en');
 

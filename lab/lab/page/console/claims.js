@@ -2,16 +2,21 @@
 //
 // A client of etcd or Tenure claims a name by creating the key `NAME/LEASE`, where `LEASE` is its
 // lease id. The oldest key under a name holds the lock, or leads the election. The key's value
-// identifies the holder, if the client has set one.
+// identifies the holder, if the client has set one. A client of ZooKeeper creates a sequential
+// ephemeral znode instead.
 
 import { html, set } from '../dom.js';
 import { Refusal, call } from './api.js';
-import { endOf, fromBase64, hex, of, shown, toBase64 } from './bytes.js';
+import { isOnScreen } from './bars.js';
+import { endOf, fromBase64, hex, label, of, shown, toBase64 } from './bytes.js';
 import { ask } from './dialog.js';
+import { MAX_LISTED, holdersOf, znodeLocks } from './holders.js';
 import { Rows } from './rows.js';
 
 /**
  * @typedef {import('./cluster.js').Cluster} Cluster
+ * @typedef {import('./holders.js').Holder} Holder
+ * @typedef {import('./holders.js').ZnodeLock} ZnodeLock
  *
  * @typedef {object} Lease
  * @property {string} id The lease id, in decimal.
@@ -27,6 +32,13 @@ const ASK_MS = 2000;
 /** The maximum number of leases whose details are fetched. Further leases are only counted. */
 const LEASES = 60;
 const KEYS = 5;
+/** The pause between two lists of holders, for which each member scans its znodes. */
+const HOLDERS_MS = 10_000;
+/** The maximum number of locks whose holder is looked up by name, if that list misses it. */
+const LOOKUPS = 5;
+
+/** @param {number} waiting */
+const waiters = (waiting) => (waiting ? `${of(waiting, 'other')} wait${waiting === 1 ? 's' : ''}` : '');
 
 /**
  * Fetches a lease's TTL and keys. Returns null if the lease has expired.
@@ -69,10 +81,14 @@ export class Claims {
     this.count = 0;
     this.isDenied = false;
     this.locks = new Rows(html('ul', { class: 'claims' }), (/** @type {Claim} */ claim) => this.lock(claim));
+    /** @type {Holder[]} */
+    this.holders = [];
+    this.holdersDueAt = 0;
+    this.znodeLocks = new Rows(html('ul', { class: 'claims', 'aria-label': 'Locks of znodes' }), (/** @type {ZnodeLock} */ lock) => this.znodeLock(lock));
     this.list = new Rows(html('ul', { class: 'claims' }), (/** @type {Lease} */ lease) => this.lease(lease));
     this.noLocks = html('p', { class: 'quiet' });
     this.noLeases = html('p', { class: 'quiet' });
-    this.element = html('section', { class: 'box claims-box', 'aria-label': 'Locks and leases' }, html('h2', {}, 'Locks and elections'), this.locks.element, this.noLocks, html('h2', {}, 'Leases'), this.list.element, this.noLeases);
+    this.element = html('section', { class: 'box claims-box', 'aria-label': 'Locks and leases' }, html('h2', {}, 'Locks and elections'), this.locks.element, this.znodeLocks.element, this.noLocks, html('h2', {}, 'Leases'), this.list.element, this.noLeases);
   }
 
   start() {
@@ -97,13 +113,38 @@ export class Claims {
     this.draw();
   }
 
+  /** Asks for the clients of the locks, if the view is on the screen and a poll is due. */
+  async poll() {
+    const { cluster } = this;
+    const hasLocks = this.claims.length || cluster.tree?.ephemerals || this.holders.length;
+    if (!this.knowsHolders || !cluster.leader || !hasLocks || performance.now() < this.holdersDueAt || !isOnScreen(this.element)) return;
+    const holders = await holdersOf(cluster, '');
+    const missing = this.claims.filter((claim) => !holders.some(({ lease }) => lease === claim.lease));
+    for (const { name } of missing.slice(0, LOOKUPS)) holders.push(...(await holdersOf(cluster, `${name}/`)).filter(({ lease }) => lease));
+    this.holders = holders;
+    this.holdersDueAt = performance.now() + HOLDERS_MS;
+    this.draw();
+  }
+
+  get knowsHolders() {
+    return this.cluster.isTenure && Boolean(this.cluster.rights?.isRoot);
+  }
+
+  /** Returns the text about the locks that are not listed, or `none`. @param {string} none */
+  aboutLocks(none) {
+    const ephemerals = this.cluster.tree?.ephemerals ?? 0;
+    if (ephemerals && !this.knowsHolders) return `${this.claims.length || !this.isDenied ? '' : `${none} `}Only root may list the locks of znodes.`;
+    if (ephemerals > MAX_LISTED) return `Only the oldest ${MAX_LISTED} ephemeral znodes were searched. “tenure who PATH” finds any lock.`;
+    return this.claims.length || this.znodeLocks.known.size ? '' : none;
+  }
+
   draw() {
     this.locks.draw(this.claims.map((claim) => [claim.name, claim]));
+    this.znodeLocks.draw(znodeLocks(this.holders).map((lock) => [lock.name, lock]));
     this.list.draw(this.leases.map((lease) => [lease.id, lease]));
-    this.noLocks.hidden = this.claims.length > 0;
     const none = this.isDenied ? 'You lack the permission to list leases.' : this.cluster.leader ? 'There are none.' : 'Nobody can tell without a leader.';
     const more = this.count - this.leases.length;
-    set(this.noLocks, { text: none });
+    set(this.noLocks, { text: this.aboutLocks(none) });
     set(this.noLeases, { text: !this.count ? none : this.count > LEASES ? `And ${of(more, 'other')}.` : '' });
   }
 
@@ -114,12 +155,28 @@ export class Claims {
   /** Creates the list row of a lock or election. @param {Claim} first */
   lock({ name }) {
     const [holder, about] = [html('b', {}), html('span', { class: 'quiet' })];
+    const client = html('div', { class: 'quiet' });
     const button = html('button', { onclick: () => this.askToRelease(name) }, 'Release…');
-    const element = html('li', { class: 'claim' }, html('div', {}, html('span', { class: 'key' }, shown(name)), html('div', {}, holder, ' ', about)), button);
+    const element = html('li', { class: 'claim' }, html('div', {}, html('span', { class: 'key' }, shown(name)), html('div', {}, holder, ' ', about), client), button);
     const draw = (/** @type {Claim} */ claim) => {
       set(holder, { text: claim.holder ? shown(claim.holder) : `lease ${hex(claim.lease)}` });
-      set(about, { text: [`holds it since revision ${claim.revision}`, claim.waiting ? `${of(claim.waiting, 'other')} wait${claim.waiting === 1 ? 's' : ''}` : ''].filter(Boolean).join(' · ') });
+      set(about, { text: [`holds it since revision ${claim.revision}`, waiters(claim.waiting)].filter(Boolean).join(' · ') });
+      set(client, { text: this.holders.find(({ lease }) => lease === claim.lease)?.client ?? '' });
       button.hidden = !this.mayRevoke;
+    };
+    return { element, draw };
+  }
+
+  /** Creates the list row of a lock of znodes. @param {ZnodeLock} first */
+  znodeLock({ name }) {
+    const session = html('b', {});
+    const about = html('span', { class: 'quiet' });
+    const client = html('div', { class: 'quiet' });
+    const element = html('li', { class: 'claim' }, html('div', {}, html('span', { class: 'key' }, label(name)), html('div', {}, session, ' ', about), client));
+    const draw = (/** @type {ZnodeLock} */ { holder, waiting }) => {
+      set(session, { text: `session 0x${hex(holder.session)}` });
+      set(about, { text: ['holds the oldest znode', waiters(waiting)].filter(Boolean).join(' · ') });
+      set(client, { text: holder.client });
     };
     return { element, draw };
   }

@@ -33,7 +33,8 @@ import { rightsOf } from './rights.js';
  *
  * @typedef {{at: Date, text: string, kind: 'leader' | 'change' | 'fault' | 'healed'}} Moment An
  *   event in the list of recent events.
- * @typedef {{at: number, revision: number}} Point A sample of the cluster's revision.
+ * @typedef {{at: number, revision: number, znodeRate: number}} Point A sample of the cluster's
+ *   revision, and of its rate of ZooKeeper writes.
  */
 
 const STATUS_MS = 1000;
@@ -164,6 +165,16 @@ export class Cluster {
     return first && last && last.at > first.at ? (last.revision - first.revision) / ((last.at - first.at) / 1000) : 0;
   }
 
+  /** The ZooKeeper writes per second, which do not raise the revision. */
+  get znodeRate() {
+    return this.leader?.load?.znodeRate ?? 0;
+  }
+
+  /** The latest `tenure_zookeeper_*` gauges of any member. */
+  get tree() {
+    return [...this.samples.values()].sort((a, b) => b.at - a.at).at(0)?.tree;
+  }
+
   async list() {
     const all = [...new Set([this.at, ...this.endpoints])];
     for (const at of all) {
@@ -241,7 +252,7 @@ export class Cluster {
     }
     const last = this.points.at(-1);
     if (leader && (!last || Date.now() - last.at > STATUS_MS * 0.9)) {
-      this.points = [...this.points, { at: Date.now(), revision: this.revision }].slice(-POINTS);
+      this.points = [...this.points, { at: Date.now(), revision: this.revision, znodeRate: this.znodeRate }].slice(-POINTS);
     }
     this.onchange();
   }

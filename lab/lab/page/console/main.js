@@ -3,6 +3,7 @@
 
 import { html } from '../dom.js';
 import { Gone, hasKey } from './api.js';
+import { isOnScreen } from './bars.js';
 import { bytesOf, shown, textOf } from './bytes.js';
 import { Claims } from './claims.js';
 import { Cluster } from './cluster.js';
@@ -17,7 +18,7 @@ import { Top } from './top.js';
 import { Value, askToCreate } from './value.js';
 import { Znodes } from './znodes.js';
 
-/** The interval of the check whether the view of space or load has come on the screen. */
+/** The interval of the check whether a view that is expensive has come on the screen. */
 const VISIBILITY_MS = 300;
 
 const main = /** @type {HTMLElement} */ (document.querySelector('main'));
@@ -76,12 +77,32 @@ addEventListener('keydown', (event) => {
   event.preventDefault();
 });
 
+/** The element to which a link has led. It stays on the screen while the page fills with data. */
+let linked = /** @type {HTMLElement | undefined} */ (undefined);
+function followLink() {
+  const name = new URLSearchParams(location.hash.slice(1)).get('view');
+  linked = name === 'space' ? space.element : name === 'load' ? load.element : undefined;
+  linked?.setAttribute('tabindex', '-1');
+  linked?.focus({ preventScroll: true });
+  linked?.scrollIntoView();
+}
+addEventListener('hashchange', followLink);
+// A second click on a link does not change the URL.
+document.querySelector('.top nav')?.addEventListener('click', () => setTimeout(followLink));
+new ResizeObserver(() => linked?.scrollIntoView()).observe(main);
+for (const name of ['wheel', 'pointerdown', 'keydown', 'scrollend']) {
+  addEventListener(name, () => {
+    if (name !== 'scrollend' || (linked && !isOnScreen(linked))) linked = undefined;
+  });
+}
+
 async function start() {
   main.replaceChildren(html('div', { class: 'console' }, overview.head, overview.place, members.element, links.element, overview.pulse, keys.element, value.element, claims.element, znodes.element, space.element, load.element), teller());
   draw();
+  followLink();
   await cluster.start();
   claims.start();
-  for (const view of [space, load]) cluster.repeat(VISIBILITY_MS, () => view.poll());
+  for (const view of [claims, space, load]) cluster.repeat(VISIBILITY_MS, () => view.poll());
   follow(cluster, (changes) => {
     keys.hear(changes);
     value.hear(changes);

@@ -25,7 +25,7 @@ const MOMENT_S = 0.3;
  */
 function lagOf(cluster, member) {
   const behind = Math.max(0, ...cluster.members.map((other) => other.commit)) - member.applied;
-  return behind <= 2 + cluster.rate * MOMENT_S ? 'no' : of(behind, 'entry', 'entries');
+  return behind <= 2 + (cluster.rate + cluster.znodeRate) * MOMENT_S ? 'no' : of(behind, 'entry', 'entries');
 }
 
 /**
@@ -38,7 +38,7 @@ const COLUMNS = [
   ['Read', 'How long it took to confirm and answer a read', (_, { readMs }) => (readMs === null ? '–' : duration(readMs))],
   ['Disk', '99 of 100 writes of the log took at most this long', (_, { load }) => (load?.fsyncMs == null ? '–' : Number.isFinite(load.fsyncMs) ? `≤ ${duration(load.fsyncMs)}` : '> 8 s')],
   ['State', 'How much the keys and their history take', (_, member) => size(member.bytes)],
-  ['Watches', 'Watches that clients have open at this member', (_, { load }) => (load ? count(load.watches) : '–')],
+  ['Watches', 'Watches that clients of either protocol have open at this member', (_, { load }) => (load ? count(load.watches) : '–')],
 ];
 
 export class Members {

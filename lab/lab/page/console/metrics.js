@@ -28,7 +28,8 @@
  * @typedef {object} Load A member's load between two samples.
  * @property {number | null} fsyncMs The 99th percentile of WAL fsync latency, as the upper bound of
  *   its histogram bucket; null before the first fsync.
- * @property {number} watches
+ * @property {number} watches The watches of both protocols.
+ * @property {number} znodeRate The cluster's ZooKeeper writes per second, as this member saw them.
  * @property {number} processor The CPU usage, where 1 is one full core.
  * @property {number} memory
  * @property {Map<string, Link>} links The member's links, by the peer's hexadecimal id.
@@ -104,7 +105,9 @@ export function load(before, now, known) {
   const slow = written.sort(([a], [b]) => a - b).find(([, value]) => value >= all * 0.99);
   return {
     fsyncMs: all && slow ? slow[0] * 1000 : (known?.fsyncMs ?? null),
-    watches: now.watches,
+    watches: now.watches + (now.tree.watches ?? 0),
+    // The zxid is 0 until the member has loaded its znodes.
+    znodeRate: since?.tree.zxid ? Math.max(0, now.tree.zxid - since.tree.zxid) / ((now.at - since.at) / 1000) : 0,
     processor: since ? (now.processor - since.processor) / ((now.at - since.at) / 1000) : 0,
     memory: now.memory,
     links: new Map([...now.peers].map(([id, metrics]) => [id, link(since?.peers.get(id), metrics, known?.links.get(id))])),

@@ -4,7 +4,7 @@
 import { canvas, html, set } from '../dom.js';
 import { Ring } from '../ring.js';
 import { colour, termColour } from '../theme.js';
-import { count, of, size } from './bytes.js';
+import { count, of, size, sizeOfLimit } from './bytes.js';
 import { brokenLinks, linkWarnings } from './links.js';
 import { Rows } from './rows.js';
 
@@ -117,6 +117,15 @@ function backupAge(cluster, kind = 'backupAge') {
 const ago = (seconds) => (seconds < 120 ? `${seconds} s ago` : `${count(Math.round(seconds / 60))} min ago`);
 
 /**
+ * Describes the share of the storage quota that the fullest member has used.
+ * @param {Cluster} cluster
+ */
+function storage({ members }) {
+  const [fullest] = members.filter(({ isUp, quota }) => isUp && quota > 0).sort((a, b) => b.bytes / b.quota - a.bytes / a.quota);
+  return fullest ? `state ${sizeOfLimit(fullest.bytes, fullest.quota)} (${Math.floor((100 * fullest.bytes) / fullest.quota)} %)` : '';
+}
+
+/**
  * Returns the warnings to show: the members' alarms and errors, broken links, and backup problems.
  * @param {Cluster} cluster
  */
@@ -170,9 +179,10 @@ export class Overview {
     set(this.title, { text: sentence(cluster) });
     const age = backupAge(cluster);
     const backup = age === null ? '' : `backup uploaded ${ago(backupAge(cluster, 'uploadAge') ?? age)}, verified ${ago(age)}`;
-    set(this.about, { text: [answering(up, cluster.members.length), `revision ${count(cluster.revision)}`, backup, cluster.version].filter(Boolean).join(' · ') });
+    set(this.about, { text: [answering(up, cluster.members.length), `revision ${count(cluster.revision)}`, storage(cluster), backup, cluster.version].filter(Boolean).join(' · ') });
     set(this.warning, { text: warnings(cluster).join(' ') });
-    set(this.pace, { text: `${count(cluster.rate)} writes a second` });
+    const { rate, znodeRate } = cluster;
+    set(this.pace, { text: `${count(rate + znodeRate)} writes a second${Math.round(znodeRate) ? `, ${count(znodeRate)} to znodes` : ''}` });
     this.story.draw(cluster.moments.slice(0, SHOWN).map((moment) => [`${moment.at.getTime()} ${moment.text}`, moment]));
     this.drawRing();
     this.curve.redraw();
@@ -201,7 +211,7 @@ export class Overview {
    */
   plot(context, width, height) {
     const { points, leader } = this.cluster;
-    const rates = points.slice(1).map(({ at, revision }, index) => ({ at, rate: ((revision - points[index].revision) * 1000) / (at - points[index].at) }));
+    const rates = points.slice(1).map(({ at, revision, znodeRate }, index) => ({ at, rate: znodeRate + ((revision - points[index].revision) * 1000) / (at - points[index].at) }));
     const most = Math.max(10, ...rates.map(({ rate }) => rate));
     const now = points.at(-1)?.at ?? 0;
     const x = (/** @type {number} */ at) => width - ((now - at) / 120_000) * width;

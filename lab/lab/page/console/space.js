@@ -7,7 +7,7 @@
 import { html, set } from '../dom.js';
 import { Gone, Refusal, call } from './api.js';
 import { Bars, choice, isOnScreen, percent } from './bars.js';
-import { count, endOf, fromBase64, label, of, size, toBase64 } from './bytes.js';
+import { count, endOf, fromBase64, label, of, size, sizeOfLimit, toBase64 } from './bytes.js';
 
 /**
  * @typedef {import('./cluster.js').Cluster} Cluster
@@ -30,8 +30,8 @@ const QUOTAS = 5;
 /** The share of the chart's height below which tiles are merged, and which a label needs. */
 const MIN_TILE = 0.01;
 const MIN_LABEL = 0.045;
-/** The used share of a quota from which it is highlighted. */
-const NEARLY_FULL = 0.9;
+/** The used share of a quota from which it is highlighted, as in the packaged alert. */
+const NEARLY_FULL = 0.8;
 
 /** The two data sets, with their field in a report and their kind of quota. */
 const KINDS = [
@@ -80,7 +80,7 @@ const sizeOf = ({ bytes, isLowerBound }) => `${isLowerBound ? '≥ ' : ''}${size
 function quotaBar({ name, count: keys = 0, bytes = 0, max_count, max_bytes }, noun) {
   const share = (/** @type {string} */ used, /** @type {string} */ max) => (max === undefined ? -1 : Number(max) ? Number(used) / Number(max) : 1);
   const [fullest] = [
-    { share: share(bytes, max_bytes), amount: `${size(Number(bytes))} of ${size(Number(max_bytes))}` },
+    { share: share(bytes, max_bytes), amount: sizeOfLimit(Number(bytes), Number(max_bytes)) },
     { share: share(keys, max_count), amount: `${count(Number(keys))} of ${of(Number(max_count), noun)}` },
   ].sort((a, b) => b.share - a.share);
   return { ...fullest, name: label(fromBase64(name)), detail: '', isAlarming: fullest.share >= NEARLY_FULL };

@@ -18,7 +18,7 @@ export class Znodes {
   }
 
   draw() {
-    const tree = [...this.cluster.samples.values()].sort((a, b) => b.at - a.at)[0]?.tree;
+    const { tree } = this.cluster;
     this.element.hidden = !tree?.znodes;
     if (!tree?.znodes) return;
     set(this.summary, { text: `${count(tree.znodes)} znodes, ${count(tree.ephemerals)} ephemeral · ${of(tree.sessions, 'session')} · ${size(tree.size_bytes)}` });
