@@ -16,7 +16,7 @@ use tenure_store::znodes::TreeCommand;
 use tenure_store::{
     Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, Cursor, KeyCommand,
     LeaseCommand, LeaseResponse, Limits, OperationCounts, Rejection, Response, Revision, Snapshot,
-    Store, ValueError, ValueFile,
+    Store, ValueError, ValueFile, Work,
 };
 
 use crate::command::Proposal;
@@ -35,6 +35,8 @@ pub struct Kv {
     /// Counts of the key operations that this member has applied since it started. They are not
     /// part of the replicated state.
     operations: OperationCounts,
+    /// The number of applied commands that took little work, and that another member had proposed.
+    light_remote_commands: u64,
     max_inline_keys: usize,
     /// The state of an offline log replay that continues even if values cannot be read; `None` in
     /// normal operation.
@@ -54,6 +56,8 @@ pub struct Written {
     pub revision: i64,
     /// The cluster time of the command's entry, in microseconds.
     pub time_us: u64,
+    /// The work that applying the command has taken at this member.
+    pub work: Work,
 }
 
 /// A [notification](Context::notify) that the store's MVCC history was compacted.
@@ -84,6 +88,7 @@ impl Kv {
             store,
             storage: Storage::default(),
             operations: OperationCounts::default(),
+            light_remote_commands: 0,
             max_inline_keys: MAX_INLINE_KEYS,
             salvage: None,
             keep_leases: false,
@@ -161,6 +166,12 @@ impl Kv {
         self.operations
     }
 
+    /// The number of commands of other members' clients that this member has applied since it
+    /// started, counting only those that took little work.
+    pub fn light_remote_commands(&self) -> u64 {
+        self.light_remote_commands
+    }
+
     /// Statistics of this member's value files.
     pub fn value_status(&self) -> ValueStatus {
         self.storage.status(&self.store)
@@ -186,6 +197,7 @@ impl Kv {
         let leases = LeasesAtStake::find(&self.store, command);
         let written = execute(self, context.index.0, context.is_awaited)?;
         self.operations += self.store.take_operations();
+        self.light_remote_commands += u64::from(!context.is_awaited && written.work.is_light());
         if let Some(garbage) = self.store.take_garbage() {
             context.drop_in_background(garbage);
         }
@@ -219,22 +231,22 @@ impl Kv {
             None => self.store.try_apply(index, command, is_awaited)?,
             Some(salvage) => salvage.apply(&mut self.store, index, command),
         };
-        Ok(Written { result, revision, time_us: self.store.time_us() })
+        Ok(self.written(result, revision))
     }
 
     fn execute(&mut self, index: u64, command: &Command, is_awaited: bool) -> Written {
         if is_awaited {
             let Applied { result, revision, .. } = self.store.apply_lazily(index, command);
-            return Written { result, revision, time_us: self.store.time_us() };
+            return self.written(result, revision);
         }
         // Only the member that received the request builds the response, which may be many times as
         // large as the state. Nobody reads the placeholder that is returned here.
         let applied = self.store.apply_without_response(index, command);
-        Written {
-            result: applied.result.map(|()| Response::Cluster),
-            revision: applied.revision,
-            time_us: self.store.time_us(),
-        }
+        self.written(applied.result.map(|()| Response::Cluster), applied.revision)
+    }
+
+    fn written(&self, result: Result<Response, Rejection>, revision: i64) -> Written {
+        Written { result, revision, time_us: self.store.time_us(), work: self.store.last_work() }
     }
 
     fn write(&self, writer: Writer, since: i64, out: &mut dyn Write) -> io::Result<()> {
@@ -342,6 +354,7 @@ impl StateMachine for Kv {
             result: Ok(Response::Leases(LeaseResponse::Renewed(ttls))),
             revision: self.store.revision(),
             time_us: u64::from_le_bytes(*time_us),
+            work: Work::default(),
         })
     }
 

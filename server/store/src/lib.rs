@@ -20,8 +20,9 @@
 //! Reading order: `table` (the interface of every table), `tables` (the list), `tables/keys`,
 //! `tables/leases`, `tables/sessions`, `tables/users`, `tables/cluster` and [`znodes`] (the
 //! tables), `tables/access` (authorization), `state`, `store` and `snapshot` (access to the state),
-//! [`checkpoint`] (the state as bytes), [`watch`] (notifications of changes); `wire`, `hash`,
-//! `revision` and `garbage` are utilities for the other modules.
+//! [`checkpoint`] (the state as bytes), [`watch`] (notifications of changes), `cost` (the price of
+//! a command); `wire`, `hash`, `revision`, `work` and `garbage` are utilities for the other
+//! modules.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -32,11 +33,13 @@ mod rejection;
 mod revision;
 mod value;
 mod wire;
+mod work;
 
 mod table;
 mod tables;
 
 mod applied;
+mod cost;
 mod operation;
 mod snapshot;
 mod state;
@@ -49,6 +52,7 @@ pub mod watch;
 mod complexity_tests;
 
 pub use applied::{Applied, AppliedSummary, OperationCounts};
+pub use cost::Cost;
 pub use garbage::Garbage;
 pub use hash::StateHash;
 pub use operation::Operation;
@@ -67,6 +71,7 @@ pub use tables::keys::hash_kv::HashKv;
 pub use tables::keys::lost::LostValue;
 pub use tables::keys::read::deferred_range::DeferredRange;
 pub use tables::keys::read::selection::{Budget, KeyValueRef, Pairs, Selection};
+pub use tables::keys::record::RECORD_OVERHEAD_BYTES;
 pub use tables::keys::request::{
     Compare, DeleteRangeRequest, Operand, PutRequest, RangeRequest, Relation, RequestOp, SortOrder,
     SortTarget, TxnRequest,
@@ -91,3 +96,4 @@ pub use value::{
     ValueFiles, ValueRef, ValueView, is_movable,
 };
 pub use wire::DecodeError;
+pub use work::Work;

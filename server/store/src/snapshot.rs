@@ -11,7 +11,7 @@ use crate::tables::keys::checkpoint::items::records;
 use crate::tables::keys::read::range;
 use crate::tables::keys::record::Record;
 use crate::tables::keys::state::Keys;
-use crate::tables::keys::txn::execute::Plan;
+use crate::tables::keys::txn::execute::{Comparisons, Plan};
 use crate::tables::keys::write::{Writer, copied_bytes};
 use crate::tables::keys::{command, hash_kv};
 use crate::tables::znodes::Tree;
@@ -103,7 +103,7 @@ impl Snapshot {
     /// sorted by cannot be read.
     pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, Rejection> {
         assert!(request.is_read_only(), "a transaction that writes goes through the log");
-        let mut unlimited = usize::MAX;
+        let mut unlimited = Comparisons::new(usize::MAX);
         let plan = Plan::new(self.keys(), self.state.leases(), request, &mut unlimited)?;
         let mut scratch = self.keys().clone();
         Ok(plan.execute(&mut Writer::new(&mut scratch, Responses::All))?)
@@ -121,8 +121,8 @@ impl Snapshot {
         max_compared_keys: usize,
     ) -> Result<Option<TxnResponse>, Rejection> {
         assert!(request.is_read_only(), "a transaction that writes goes through the log");
-        let mut left = max_compared_keys;
-        let plan = match Plan::new(self.keys(), self.state.leases(), request, &mut left) {
+        let mut comparisons = Comparisons::new(max_compared_keys);
+        let plan = match Plan::new(self.keys(), self.state.leases(), request, &mut comparisons) {
             Ok(plan) => plan,
             Err(Rejection::TooManyOps) => return Ok(None),
             Err(rejection) => return Err(rejection),
@@ -147,11 +147,7 @@ impl Snapshot {
     /// Returns the bytes of the values that the command's puts with `ignore_value` may copy.
     pub fn copied_bytes(&self, command: &Command) -> u64 {
         let mut bytes = 0;
-        if let Command::Sessions(once) = command.without_caller() {
-            bytes = self.copied_bytes(&once.command);
-        } else if let Command::Keys(command) = command.without_caller() {
-            command.for_each_put(&mut |put| bytes += copied_bytes(self.keys(), put));
-        }
+        command.for_each_put(&mut |put| bytes += copied_bytes(self.keys(), put));
         bytes
     }
 
@@ -260,7 +256,13 @@ impl Snapshot {
     /// Returns the key and the length of the value of each version that a compaction would remove:
     /// the puts that were superseded since the last compaction, and the tombstones.
     pub fn history_sizes(&self) -> impl Iterator<Item = (&[u8], usize)> {
-        self.keys().changes_from(self.compact_revision() + 1).flat_map(|record| {
+        self.history_sizes_after(self.compact_revision())
+    }
+
+    /// Returns the part of [`Self::history_sizes`] that the changes after `revision` have added.
+    /// `revision` must not be below the compact revision.
+    pub fn history_sizes_after(&self, revision: i64) -> impl Iterator<Item = (&[u8], usize)> {
+        self.keys().changes_from(revision + 1).flat_map(|record| {
             let key = record.key();
             let old_bytes = record.previous().map_or(0, |old| old.data_bytes() as usize);
             let sizes = [old_bytes.checked_sub(key.len()), record.is_tombstone().then_some(0)];
@@ -353,6 +355,26 @@ impl Snapshot {
     /// or lacks a permission.
     pub fn permit(&self, caller: Option<&Caller>, access: Access<'_>) -> Result<(), Rejection> {
         self.state.tables.permit(caller, access)
+    }
+
+    /// Checks that the command would be authorized if it were applied to this state.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::permit`].
+    pub fn permit_command(&self, command: &Command) -> Result<(), Rejection> {
+        let (caller, command) = command.split_caller();
+        self.state.tables.permit_command(caller, command)
+    }
+
+    /// The bytes by which the state may grow within the storage quota, and by which its in-memory
+    /// index may grow within the memory budget. Each is `None` without such a limit.
+    pub fn free_bytes(&self) -> [Option<u64>; 2] {
+        let tables = &self.state.tables;
+        [
+            tables.cluster.quota_bytes().map(|max| max.saturating_sub(tables.size_bytes())),
+            tables.cluster.index_limit_bytes().map(|max| max.saturating_sub(tables.index_bytes())),
+        ]
     }
 
     /// The number of keys at the latest revision.

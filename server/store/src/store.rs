@@ -13,7 +13,7 @@ use crate::tables::znodes::{Outcome, Tree};
 use crate::watch::Changes;
 use crate::{
     Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Lease, Limits, OperationCounts,
-    Quotas, Rejection, Revision, StateHash, Users, ValueError, ValueView, Values, check,
+    Quotas, Rejection, Revision, StateHash, Users, ValueError, ValueView, Values, Work, check,
 };
 
 /// The key-value state machine: the replicated state, and the methods that apply log entries to it.
@@ -45,6 +45,8 @@ pub struct Store {
     outcome: Option<Outcome>,
     /// The operations executed since the last call of [`Self::take_operations`].
     operations: OperationCounts,
+    /// The work that the last command has taken.
+    work: Work,
 }
 
 impl Default for Store {
@@ -66,6 +68,7 @@ impl Store {
             garbage: None,
             outcome: None,
             operations: OperationCounts::default(),
+            work: Work::default(),
         }
     }
 
@@ -190,10 +193,13 @@ impl Store {
     fn execute(&mut self, index: u64, command: &Command, responses: Responses) -> Applied {
         self.state.advance_applied_index(index);
         let mut applying = Applying::new(responses, self.time_us);
+        let before_bytes = self.size_bytes();
         let checked = check(command, &Limits::NONE);
         let result = checked.and_then(|()| self.state.tables.execute(command, &mut applying));
         (self.garbage, self.outcome) = (applying.garbage, applying.outcome);
         self.operations += applying.operations;
+        let added_bytes = self.size_bytes().saturating_sub(before_bytes);
+        self.work = Work { added_bytes, ..applying.work };
         let revision = applying.done_at.unwrap_or(self.state.keys().revision());
         Applied { result, revision, changes: applying.changes }
     }
@@ -227,6 +233,7 @@ impl Store {
             garbage: None,
             outcome: None,
             operations: OperationCounts::default(),
+            work: Work::default(),
         }
     }
 
@@ -258,6 +265,12 @@ impl Store {
         std::mem::take(&mut self.operations)
     }
 
+    /// The work that the last command has taken. It depends on which values this member has in
+    /// files.
+    pub fn last_work(&self) -> Work {
+        self.work
+    }
+
     /// Panics with a message if an invariant is violated; for tests and simulations. Recomputes all
     /// running totals, such as hashes and sizes, so it takes time in proportion to the state.
     pub fn check_invariants(&self) {
@@ -277,10 +290,19 @@ impl Store {
     }
 
     /// Returns the ids of the leases that have expired at the cluster time `now_us`, earliest
-    /// first, and at most [`MAX_LEASES_IN_ENTRY`].
+    /// first, and at most [`MAX_LEASES_IN_ENTRY`]. The list ends with the lease at which it has
+    /// 16,384 keys, so that other entries are applied between the expiries of large leases.
     pub fn expired_leases(&self, now_us: u64) -> Vec<i64> {
-        let over = self.state.leases().by_end().take_while(|lease| lease.end_us <= now_us);
-        over.take(MAX_LEASES_IN_ENTRY).map(|lease| lease.id).collect()
+        let mut keys_left: usize = 16 << 10;
+        let mut expired = Vec::new();
+        for lease in self.state.leases().by_end().take(MAX_LEASES_IN_ENTRY) {
+            if lease.end_us > now_us || keys_left == 0 {
+                break;
+            }
+            keys_left -= self.leased_keys(lease.id).take(keys_left).count();
+            expired.push(lease.id);
+        }
+        expired
     }
 
     /// The lease with this id, if it exists.

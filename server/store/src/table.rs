@@ -99,6 +99,8 @@ pub(crate) struct Applying {
     /// because each lease that the command ends gets a revision of its own.
     pub(crate) changes: u32,
     pub(crate) operations: crate::OperationCounts,
+    /// The work that the command has taken, even if it is then rejected or undone.
+    pub(crate) work: crate::Work,
     /// If the command retries an exactly-once write, and so is not executed again: the store's
     /// revision after the first execution.
     pub(crate) done_at: Option<i64>,
@@ -117,6 +119,7 @@ impl Applying {
             max_compared_keys: crate::MAX_COMPARED_KEYS,
             changes: 0,
             operations: crate::OperationCounts::default(),
+            work: crate::Work::default(),
             done_at: None,
             garbage: None,
             outcome: None,

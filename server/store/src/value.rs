@@ -20,6 +20,9 @@ pub const LARGE_VALUE_BYTES: usize = 512;
 /// is large and the value's key has no lease. Moving a shorter value would hardly free memory.
 pub const MOVABLE_VALUE_BYTES: usize = 128;
 
+/// The smallest size by which a read from a value file is priced.
+pub(crate) const PAGE_BYTES: u64 = 4096;
+
 /// Whether a value of `len` bytes may be moved from memory to a file. Such a value is never counted
 /// in the [index size](crate::Store::index_bytes), the estimate of the data that must be in memory.
 /// So that estimate is the same on all members, whichever values each member keeps in memory.
@@ -39,6 +42,11 @@ pub struct ValueRef {
 }
 
 impl ValueRef {
+    /// The size by which a read of the value from its file is priced: at least a page of 4 KiB.
+    pub fn read_bytes(self) -> u64 {
+        u64::from(self.len).max(PAGE_BYTES)
+    }
+
     /// Computes the reference to a value that was put at `revision`.
     pub fn new(revision: Revision, value: &[u8]) -> ValueRef {
         let len =

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tenure_store::znodes::{Access, Code, EventType, Node, Tree, perms};
+use tenure_store::znodes::{Access, Code, EventType, MAX_CHECKED_ACL_BYTES, Node, Tree, perms};
 
 use super::request::{Read, Response, SetWatches};
 use super::watches::{WatchKinds, Watches};
@@ -48,7 +48,15 @@ impl ReadContext<'_, '_> {
                 Response::Ephemerals(self.tree.clone(), self.session, prefix)
             }
             Read::Multi(reads) => {
-                Response::Results(reads.into_iter().map(|read| self.serve(read)).collect())
+                let limit = self.access.checked_bytes() + MAX_CHECKED_ACL_BYTES;
+                let serve = |read| {
+                    if self.access.checked_bytes() > limit {
+                        Err(Code::BadArguments)
+                    } else {
+                        self.serve(read)
+                    }
+                };
+                Response::Results(reads.into_iter().map(serve).collect())
             }
             Read::AddWatch { path, kind } => {
                 self.watch_if(true, &path, kind);

@@ -8,7 +8,7 @@ use prometheus_client::metrics::counter::Counter;
 use tenure_kv::{KeptAlive, Kv, Proposal, Renewals, Written};
 use tenure_raft::{ClusterTime, Time};
 use tenure_runtime::{Failure, Leadership, Member};
-use tenure_store::{Command, LeaseCommand, LeaseResponse, Response};
+use tenure_store::{Command, LeaseCommand, LeaseResponse, Response, Work};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep_until};
@@ -154,5 +154,6 @@ async fn forward(
         result: Ok(Response::Leases(LeaseResponse::Renewed(ttls))),
         revision,
         time_us: 0,
+        work: Work::default(),
     }))
 }

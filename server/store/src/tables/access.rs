@@ -7,7 +7,8 @@
 use super::Tables;
 use super::keys::interval::Interval;
 use super::leases::owner_of;
-use super::users::caller::Caller;
+use super::users::Users;
+use super::users::caller::{Caller, Proof};
 use super::users::permissions::{Permissions, Spans};
 use super::users::rejection::UserRejection;
 use super::znodes::TreeCommand;
@@ -85,14 +86,7 @@ impl Tables {
         caller: Option<&Caller>,
         command: &Command,
     ) -> Result<(), Rejection> {
-        let is_of_members = matches!(
-            command,
-            Command::Cluster(ClusterCommand::SetQuota(_) | ClusterCommand::SetMemoryBudget { .. })
-                | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
-        );
-        let has_acls =
-            matches!(command, Command::Znodes(it) if !matches!(it, TreeCommand::EndSession(_)));
-        if is_of_members || has_acls || self.is_unchecked_in_etcd(caller, command) {
+        if needs_no_permission(command) || self.is_unchecked_in_etcd(caller, command) {
             return Ok(());
         }
         let is_on_keys = |command: &Command| match command {
@@ -180,16 +174,68 @@ impl Tables {
             .and_then(|caller| self.users.permissions_of(caller, is_on_keys));
         match permissions.map_err(Rejection::User)? {
             Some(permissions) => {
-                authorizer(Authorizer { tables: self, permissions }).map_err(Rejection::User)
+                authorizer(Authorizer { tables: Some(self), permissions }).map_err(Rejection::User)
             }
             None => Ok(()),
         }
     }
 }
 
+/// Checks that need only the users and roles, and so no snapshot of the state.
+impl Users {
+    /// Whether the command's caller may be authorized to execute it. If not, applying the command
+    /// with these users fails. A command that passes may still be denied because of a lease's keys.
+    pub fn may_permit(&self, command: &Command) -> bool {
+        let (caller, command) = command.split_caller();
+        if !self.is_enabled() || needs_no_permission(command) {
+            return true;
+        }
+        let is_on_keys = match command {
+            Command::Sessions(once) => matches!(*once.command, Command::Keys(_)),
+            command => matches!(command, Command::Keys(_)),
+        };
+        caller.is_some_and(|caller| self.allows(caller, is_on_keys, |it| it.command(command)))
+    }
+
+    /// Whether the user `name` may read all `ranges`, however the user has authenticated. Each
+    /// range is a key and a range end.
+    pub fn may_read<'a>(
+        &self,
+        name: &str,
+        ranges: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
+    ) -> bool {
+        let caller = Caller::User { name: name.to_owned(), proof: Proof::Certificate };
+        let reads =
+            |it: Authorizer<'_>| ranges.into_iter().try_for_each(|(key, end)| it.reads(key, end));
+        !self.is_enabled() || self.allows(&caller, false, reads)
+    }
+
+    fn allows(
+        &self,
+        caller: &Caller,
+        is_on_keys: bool,
+        authorizer: impl FnOnce(Authorizer<'_>) -> Verdict,
+    ) -> bool {
+        let check = |permissions| authorizer(Authorizer { tables: None, permissions }).is_ok();
+        self.permissions_of(caller, is_on_keys).is_ok_and(|limited| limited.is_none_or(check))
+    }
+}
+
+/// Whether members propose the command themselves, or the ACLs of znodes authorize it.
+fn needs_no_permission(command: &Command) -> bool {
+    let is_of_members = matches!(
+        command,
+        Command::Cluster(ClusterCommand::SetQuota(_) | ClusterCommand::SetMemoryBudget { .. })
+            | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
+    );
+    is_of_members
+        || matches!(command, Command::Znodes(it) if !matches!(it, TreeCommand::EndSession(_)))
+}
+
 /// A checker of requests against the permissions of one user.
 struct Authorizer<'a> {
-    tables: &'a Tables,
+    /// The state; `None` skips the checks of leases.
+    tables: Option<&'a Tables>,
     permissions: &'a Permissions,
 }
 
@@ -205,7 +251,8 @@ impl Authorizer<'_> {
             // A write renews its session, so it needs the permissions for a renewal. Only `root`
             // may use a session that began without a user.
             Command::Sessions(SessionCommand { session, command, .. }) => {
-                allow(self.tables.leases.get(*session).is_none_or(|lease| lease.owner != 0))?;
+                let lease = self.tables.and_then(|tables| tables.leases.get(*session));
+                allow(lease.is_none_or(|lease| lease.owner != 0))?;
                 self.covers_lease(&self.permissions.writes, *session)?;
                 self.command(command)
             }
@@ -278,10 +325,11 @@ impl Authorizer<'_> {
     /// Checks that all keys attached to `lease` lie within `spans`, the key ranges that the user
     /// may access. Takes time in proportion to the number of spans, however many keys there are.
     fn covers_lease(&self, spans: &Spans, lease: i64) -> Verdict {
-        let mut next = self.tables.keys.leased_key_from(lease, &[]);
+        let Some(tables) = self.tables else { return Ok(()) };
+        let mut next = tables.keys.leased_key_from(lease, &[]);
         while let Some(key) = next {
             let (_, end) = spans.span_with(key).ok_or(UserRejection::PermissionDenied)?;
-            next = end.as_ref().and_then(|end| self.tables.keys.leased_key_from(lease, end));
+            next = end.as_ref().and_then(|end| tables.keys.leased_key_from(lease, end));
         }
         Ok(())
     }

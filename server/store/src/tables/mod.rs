@@ -583,10 +583,19 @@ impl Command {
         self.split_caller().1
     }
 
-    fn split_caller(&self) -> (Option<&Caller>, &Command) {
+    pub(crate) fn split_caller(&self) -> (Option<&Caller>, &Command) {
         match self {
             Command::AsUser(CallerCommand { caller, command }) => (Some(caller), command),
             command => (None, command),
+        }
+    }
+
+    /// Calls `visit` with each put of the command, in any branch.
+    pub fn for_each_put(&self, visit: &mut dyn FnMut(&PutRequest)) {
+        if let Command::Sessions(once) = self.without_caller() {
+            once.command.for_each_put(visit);
+        } else if let Command::Keys(command) = self.without_caller() {
+            command.for_each_put(visit);
         }
     }
 

@@ -3,6 +3,7 @@
 //! All tests are in one binary: each further binary would compile the helpers again, and be linked
 //! separately.
 
+mod charges;
 mod checkpoints;
 mod common;
 mod costs;

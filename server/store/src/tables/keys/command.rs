@@ -10,7 +10,7 @@ use crate::tables::keys::request::{
 };
 use crate::tables::keys::response::{DeleteRangeResponse, PutResponse};
 use crate::tables::keys::state::Keys;
-use crate::tables::keys::txn::execute::Plan;
+use crate::tables::keys::txn::execute::{Comparisons, Plan};
 use crate::tables::keys::txn::response::TxnResponse;
 use crate::tables::keys::write::{self, Writer};
 use crate::tables::leases::Leases;
@@ -165,8 +165,10 @@ impl Keys {
                 Ok(KeyResponse::DeleteRange(response))
             }
             KeyCommand::Txn(request) => {
-                let mut left = applying.max_compared_keys;
-                let plan = Plan::new(self, leases, request, &mut left)?;
+                let mut comparisons = Comparisons::new(applying.max_compared_keys);
+                let plan = Plan::new(self, leases, request, &mut comparisons);
+                applying.work = comparisons.work;
+                let plan = plan?;
                 plan.copied_bytes(self).map_or(Ok(()), |bytes| applying.admit_puts(bytes))?;
                 let mut writer = Writer::new(self, applying.responses);
                 let response = plan.execute(&mut writer)?;

@@ -79,7 +79,7 @@ pub(crate) enum Change<'a> {
 
 /// The approximate memory of an MVCC record besides its key and value, in bytes: its numbers, its
 /// entries in the tree and the history, and the allocator's overhead.
-pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 160;
+pub const RECORD_OVERHEAD_BYTES: u64 = 160;
 
 impl Change<'_> {
     /// Whether this change, made at `revision`, is a valid successor of the key's current put `old`

@@ -464,6 +464,11 @@ impl Keys {
         !self.leased.is_empty()
     }
 
+    /// The number of keys that are attached to any lease.
+    pub(crate) fn leased_key_count(&self) -> usize {
+        self.leased.len()
+    }
+
     /// Returns the first key attached to `lease` that is not below `from`.
     pub(crate) fn leased_key_from(&self, lease: i64, from: &[u8]) -> Option<&Bytes> {
         let (of, key) = self.leased.range((lease, Bytes::copy_from_slice(from))..).next()?;

@@ -23,7 +23,7 @@ use crate::{
 ///
 /// A session keeps only the reads that were not deferred, so the replicated state depends on which
 /// reads fit a budget. A change of that needs a feature level.
-pub(super) const IMMEDIATE_READ_BUDGET: Budget = Budget { keys: 1024, bytes: 256 << 10 };
+pub(crate) const IMMEDIATE_READ_BUDGET: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 /// The number of MVCC records that a delete prefetches at a time. The records are scattered in
 /// memory, so this lets their cache misses overlap.
@@ -78,6 +78,8 @@ impl<'a> Writer<'a> {
             ..self.operations
         };
         applying.changes += self.changes;
+        applying.work.changed_keys += u64::from(self.changes);
+        applying.work.scanned_keys += (IMMEDIATE_READ_BUDGET.keys - self.small.keys) as u64;
     }
 
     /// Takes the memory that large deletes have released, so that it can be freed on another

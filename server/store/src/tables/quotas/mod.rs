@@ -1,4 +1,4 @@
-//! The table of quotas: limits on the keys with a prefix, and on the write rates of users (ADR 66).
+//! The table of quotas: limits on the keys with a prefix, and on the write rates of users.
 //!
 //! As with the quotas of znodes, a command is judged by its net effect. It is rejected if it raises
 //! a usage, and leaves that usage above its limit.

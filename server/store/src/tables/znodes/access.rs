@@ -11,6 +11,11 @@ use super::node::Node;
 /// looking up a cached result.
 const MIN_REMEMBERED_BYTES: usize = 256;
 
+/// Maximum total size of the ACLs that one request may have checked. The check cannot be
+/// interrupted, and this much takes up to 50 ms. A member enforces the limit before it proposes a
+/// request.
+pub const MAX_CHECKED_ACL_BYTES: usize = 8 << 20;
+
 /// An ACL checker for the operations of one client. Both an ACL and a multi can be nearly as large
 /// as a request, so the checker caches its result for each long ACL instead of scanning it for each
 /// operation.

@@ -4,8 +4,9 @@
 use bytes::Bytes;
 
 use super::acl::{Acl, Identity};
-use super::node::{Kind, Record};
+use super::node::{Kind, OVERHEAD_BYTES, Record};
 use super::outcome::Code;
+use super::path::parent_path;
 use super::quota::{self, QuotaMode};
 use super::tree::Password;
 
@@ -136,6 +137,34 @@ pub enum ImportStep {
 }
 
 impl Op {
+    /// The total length of the operation's path, data and ACL.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let length = |data: &Option<Bytes>| data.as_ref().map_or(0, Bytes::len);
+        match self {
+            Op::Create { path, data, acl, .. } => path.len() + length(data) + acl.0.len(),
+            Op::SetData { path, data, .. } => path.len() + length(data),
+            Op::SetAcl { path, acl, .. } => path.len() + acl.0.len(),
+            Op::Delete { path, .. } | Op::Check { path, .. } => path.len(),
+            Op::Fail(_) => 0,
+        }
+    }
+
+    /// The path of the znode whose ACL authorizes the operation.
+    pub(crate) fn authorizing_path(&self) -> Option<&[u8]> {
+        match self {
+            Op::Create { path, .. } | Op::Delete { path, .. } => parent_path(path),
+            Op::SetData { path, .. } | Op::SetAcl { path, .. } | Op::Check { path, .. } => {
+                Some(path)
+            }
+            Op::Fail(_) => None,
+        }
+    }
+
+    /// The size in the state of the znode that the operation creates, if any.
+    pub(crate) fn created_bytes(&self) -> u64 {
+        if let Op::Create { .. } = self { OVERHEAD_BYTES + self.size_bytes() as u64 } else { 0 }
+    }
+
     pub(super) fn needs_space(&self) -> bool {
         match self {
             Op::Create { .. } | Op::SetAcl { .. } => true,

@@ -15,7 +15,7 @@ use crate::hash::Hasher;
 pub const MAX_TTL_MS: i64 = (1 << 40) - 1;
 
 /// The approximate memory of a znode besides its path, ACL and data, in bytes.
-const OVERHEAD_BYTES: u64 = 232;
+pub(super) const OVERHEAD_BYTES: u64 = 232;
 
 const CONTENT_DOMAIN: u64 = 20;
 

@@ -200,13 +200,16 @@ impl Quotas {
 
     /// Puts changed quotas into force, and counts the subtrees of new ones. Call it after each
     /// transaction, and after each part of a checkpoint, whose znodes come in no particular order.
-    pub(super) fn refresh(&mut self, nodes: &Index) {
+    /// Returns the number of znodes that were counted.
+    pub(super) fn refresh(&mut self, nodes: &Index) -> u64 {
+        let mut counted = 0;
         // Inner quotas come first, so that no znode is counted twice.
         while let Some(path) = self.stale.remove_max() {
             let old_usage = self.by_path.remove(&path).map(|quota| quota.usage);
             let znode = |name| nodes.get(&[QUOTA_PATH, &path, name].concat());
             let quota = znode(STATS).and(znode(LIMITS)).map(|limits| {
                 let usage = old_usage.unwrap_or_else(|| self.count_subtree(nodes, &path));
+                counted += if old_usage.is_none() { usage.count as u64 } else { 0 };
                 Quota::new(path.clone(), limits.data(), usage)
             });
             // The znodes move to or from the enclosing quota.
@@ -214,6 +217,7 @@ impl Quotas {
             self.charge(&path, old_usage.unwrap_or_default().minus(new_usage.unwrap_or_default()));
             self.by_path.extend(quota.map(|quota| (path, quota)));
         }
+        counted
     }
 
     fn charge(&mut self, path: &[u8], change: Usage) {

@@ -38,7 +38,7 @@ impl Tree {
     pub(crate) fn apply(
         &mut self,
         command: &TreeCommand,
-        applying: &Applying,
+        applying: &mut Applying,
         is_corrupt: bool,
     ) -> Outcome {
         let before = self.zxid;
@@ -53,6 +53,7 @@ impl Tree {
             quota_mode: QuotaMode::Counted,
             is_in_multi: false,
             effects: Vec::new(),
+            visited_nodes: 0,
             tree: self,
         };
         let (connection, result) = match command {
@@ -86,6 +87,8 @@ impl Tree {
                 (None, Ok(()))
             }
         };
+        applying.work.changed_keys = execution.visited_nodes;
+        applying.work.compared_bytes = execution.access.checked_bytes() as u64;
         let time_ms = execution.time_ms;
         let mut effects = execution.effects;
         effects.extend(result.err().map(Effect::Refused));
@@ -106,6 +109,11 @@ impl Tree {
         if self.is_used() && std::mem::replace(&mut self.term, term) != term {
             self.restarted_us = now_us;
         }
+    }
+
+    /// Whether the tree has had a znode whose ACL takes longer to check than an operation takes.
+    pub fn has_long_acls(&self) -> bool {
+        self.max_acl_bytes >= ACL_BYTES_PER_OP
     }
 
     /// Whether applying the command may take more work than changing `keys` small keys of the
@@ -191,7 +199,7 @@ impl Execution<'_> {
                     WriteResult::One(Ok(None))
                 }
             };
-            self.tree.refresh_quotas();
+            self.visited_nodes += self.tree.refresh_quotas();
             self.effects
                 .extend(is_awaited.then_some(Effect::Done { zxid: self.tree.zxid, result }));
             if matches!(write, Write::Close) {

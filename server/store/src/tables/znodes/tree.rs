@@ -364,8 +364,8 @@ impl Tree {
     }
 
     /// Puts the quotas into force whose znodes have changed since the last call.
-    pub(super) fn refresh_quotas(&mut self) {
-        self.quotas.refresh(&self.nodes);
+    pub(super) fn refresh_quotas(&mut self) -> u64 {
+        self.quotas.refresh(&self.nodes)
     }
 
     fn unindex(&mut self, node: &Node) {

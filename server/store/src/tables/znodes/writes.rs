@@ -37,6 +37,8 @@ pub(super) struct Execution<'a> {
     /// Whether the current operation is a part of a multi, which checks the quotas itself.
     pub(super) is_in_multi: bool,
     pub(super) effects: Vec<Effect>,
+    /// The number of znodes that were changed or counted, even if a multi was then rolled back.
+    pub(super) visited_nodes: u64,
 }
 
 /// Returns the cluster time at which a container or a TTL node expires if it has no children from
@@ -132,6 +134,7 @@ impl Execution<'_> {
     /// Executes an operation within the current zxid. After an error nothing has changed.
     pub(super) fn execute(&mut self, op: &Op) -> Result<Option<Node>, Code> {
         self.admit(op.needs_space())?;
+        self.visited_nodes += u64::from(!matches!(op, Op::Delete { .. }));
         match op {
             Op::Create { path, data, acl, kind, is_sequential } => {
                 self.create(path, data.as_deref(), &acl.0, *kind, *is_sequential).map(Some)
@@ -267,6 +270,7 @@ impl Execution<'_> {
             }
             self.put_parent(&parent, fields)
         });
+        self.visited_nodes += siblings.len() as u64;
         for node in siblings {
             self.tree.remember_deletion(self.tree.zxid, node.path());
             self.changed(EventType::Deleted, node.clone());

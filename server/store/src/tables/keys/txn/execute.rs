@@ -5,6 +5,10 @@
 //! first write nothing can fail: a transaction is applied completely or not at all, in the same way
 //! on every member (etcd#18799, etcd#18667).
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
 use crate::tables::keys::interval::Interval;
 use crate::tables::keys::read::range;
 use crate::tables::keys::record::{Change, Record};
@@ -13,7 +17,8 @@ use crate::tables::keys::write::{Writer, check_put, copied_bytes};
 use crate::tables::leases::Leases;
 use crate::{
     Compare, DeleteRangeRequest, LARGE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Rejection,
-    Relation, RequestOp, ResponseOp, TxnRequest, TxnResponse, ValueError, ValueRef, ValueView,
+    Relation, RequestOp, ResponseOp, TxnRequest, TxnResponse, Value, ValueError, ValueRef,
+    ValueView, Work,
 };
 
 /// The maximum number of keys that all comparisons of a writing transaction together may examine.
@@ -22,6 +27,47 @@ use crate::{
 /// (`docs/internals/adr/0014-transaction-responses.md`). A comparison ends with the first key for
 /// which it does not hold. A comparison of values counts each [`LARGE_VALUE_BYTES`] as another key.
 pub const MAX_COMPARED_KEYS: usize = 1 << 20;
+
+/// Maximum total size of the values that a transaction keeps for its later comparisons.
+const MAX_CACHED_BYTES: usize = 64 << 20;
+
+/// The state of all comparisons of one transaction, including the nested ones.
+pub(crate) struct Comparisons {
+    /// The number of keys that may still be examined; exceeding it fails with `TooManyOps`.
+    left: usize,
+    /// The values that were read from files, so that each is read once.
+    cache: BTreeMap<ValueRef, Bytes>,
+    cached_bytes: usize,
+    /// The work of the comparisons so far.
+    pub(crate) work: Work,
+}
+
+impl Comparisons {
+    pub(crate) fn new(max_keys: usize) -> Comparisons {
+        let (cache, cached_bytes, work) = Default::default();
+        Comparisons { left: max_keys, cache, cached_bytes, work }
+    }
+
+    fn read(&mut self, keys: &Keys, record: &Record) -> Result<Bytes, ValueError> {
+        let value = record.find_value(&keys.values);
+        let Value::Stored(stored) = &value else { return keys.values.read(&value) };
+        if let Some(bytes) = self.cache.get(&stored.reference) {
+            return Ok(bytes.clone());
+        }
+        let bytes = keys.values.read(&value)?;
+        self.work.compared_bytes += stored.reference.read_bytes();
+        if self.cached_bytes < MAX_CACHED_BYTES {
+            self.cached_bytes += bytes.len();
+            self.cache.insert(stored.reference, bytes.clone());
+        }
+        Ok(bytes)
+    }
+
+    fn compare(&mut self, value: &[u8], operand: &[u8]) -> std::cmp::Ordering {
+        self.work.compared_bytes += value.len().min(operand.len()) as u64;
+        value.cmp(operand)
+    }
+}
 
 /// The execution plan of a transaction: the operations of the branch that it takes, with the plans
 /// of its nested transactions.
@@ -39,29 +85,32 @@ enum Step<'a> {
 
 impl<'a> Plan<'a> {
     /// Evaluates the comparisons, chooses the branch, and checks its operations against the state.
-    /// `left` is the number of keys that comparisons may still examine; exceeding it fails with
-    /// `TooManyOps`.
     pub(crate) fn new(
         keys: &Keys,
         leases: &Leases,
         request: &'a TxnRequest,
-        left: &mut usize,
+        comparisons: &mut Comparisons,
     ) -> Result<Self, Rejection> {
-        let plan = Self::choose(keys, request, left)?;
+        let plan = Self::choose(keys, request, comparisons)?;
         plan.check(keys, leases)?;
         Ok(plan)
     }
 
-    fn choose(keys: &Keys, request: &'a TxnRequest, left: &mut usize) -> Result<Self, Rejection> {
+    fn choose(
+        keys: &Keys,
+        request: &'a TxnRequest,
+        comparisons: &mut Comparisons,
+    ) -> Result<Self, Rejection> {
         let mut succeeded = true;
         for compare in &request.compare {
-            succeeded = holds(keys, compare, left)?;
+            succeeded = holds(keys, compare, comparisons)?;
             if !succeeded {
                 break;
             }
         }
         let ops = if succeeded { &request.success } else { &request.failure };
-        let steps = ops.iter().map(|op| Step::choose(keys, op, left)).collect::<Result<_, _>>()?;
+        let steps =
+            ops.iter().map(|op| Step::choose(keys, op, comparisons)).collect::<Result<_, _>>()?;
         Ok(Self { succeeded, steps })
     }
 
@@ -98,12 +147,16 @@ impl<'a> Plan<'a> {
 }
 
 impl<'a> Step<'a> {
-    fn choose(keys: &Keys, op: &'a RequestOp, left: &mut usize) -> Result<Self, Rejection> {
+    fn choose(
+        keys: &Keys,
+        op: &'a RequestOp,
+        comparisons: &mut Comparisons,
+    ) -> Result<Self, Rejection> {
         Ok(match op {
             RequestOp::Range(request) => Step::Range(request),
             RequestOp::Put(request) => Step::Put(request),
             RequestOp::DeleteRange(request) => Step::DeleteRange(request),
-            RequestOp::Txn(request) => Step::Txn(Plan::choose(keys, request, left)?),
+            RequestOp::Txn(request) => Step::Txn(Plan::choose(keys, request, comparisons)?),
             RequestOp::Unset => return Err(Rejection::KeyNotFound),
         })
     }
@@ -123,7 +176,7 @@ impl<'a> Step<'a> {
 
 /// Whether a comparison holds for every key of its range. A range without keys is treated as one
 /// missing key, for which a comparison of values never holds.
-fn holds(keys: &Keys, compare: &Compare, left: &mut usize) -> Result<bool, Rejection> {
+fn holds(keys: &Keys, compare: &Compare, comparisons: &mut Comparisons) -> Result<bool, Rejection> {
     let interval = Interval::parse(&compare.key, &compare.range_end);
     let mut records = keys.iter_latest(&interval).peekable();
     if records.peek().is_none() {
@@ -132,15 +185,21 @@ fn holds(keys: &Keys, compare: &Compare, left: &mut usize) -> Result<bool, Rejec
     let is_of_values = matches!(compare.operand, Operand::Value(_));
     for record in records {
         let more = if is_of_values { record.value().len() / LARGE_VALUE_BYTES } else { 0 };
-        *left = left.checked_sub(1 + more).ok_or(Rejection::TooManyOps)?;
-        if !holds_for(keys, record, compare)? {
+        comparisons.left = comparisons.left.checked_sub(1 + more).ok_or(Rejection::TooManyOps)?;
+        comparisons.work.scanned_keys += 1;
+        if !holds_for(keys, record, compare, comparisons)? {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-fn holds_for(keys: &Keys, record: &Record, compare: &Compare) -> Result<bool, ValueError> {
+fn holds_for(
+    keys: &Keys,
+    record: &Record,
+    compare: &Compare,
+    comparisons: &mut Comparisons,
+) -> Result<bool, ValueError> {
     let Change::Put { create_revision, version, lease, value } = record.change() else {
         unreachable!("a present key's newest record is a put");
     };
@@ -156,9 +215,10 @@ fn holds_for(keys: &Keys, record: &Record, compare: &Compare) -> Result<bool, Va
             {
                 std::cmp::Ordering::Less
             }
-            ValueView::Loaded(value) => value.cmp(given),
+            ValueView::Loaded(value) => comparisons.compare(value, given),
             ValueView::Stored { .. } => {
-                keys.values.read(&record.find_value(&keys.values))?.cmp(given)
+                let value = comparisons.read(keys, record)?;
+                comparisons.compare(&value, given)
             }
         },
         Operand::Lease(given) => lease.cmp(given),

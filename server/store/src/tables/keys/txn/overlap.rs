@@ -112,21 +112,27 @@ impl Spans {
         }
     }
 
-    /// Adds a span, and merges it with those that it overlaps.
-    fn insert_span(&mut self, mut start: Vec<u8>, mut end: Vec<u8>) {
-        while let Some(other) = self.last_that_begins_before(&end)
-            && self.0[&other] > start
-        {
-            let other_end = self.0.remove(&other).expect("it was just found");
-            start = start.min(other);
-            end = end.max(other_end);
+    /// Adds a span, and merges it with those that it overlaps. A span that stays is extended in
+    /// place, because its keys may be far longer than those of the new span.
+    fn insert_span(&mut self, start: Vec<u8>, mut end: Vec<u8>) {
+        while let Some(later) = self.first_that_begins_between(&start, &end) {
+            end = end.max(self.0.remove(&later).expect("it was just found"));
         }
-        self.0.insert(start, end);
+        let up_to_start = (Bound::Unbounded, Bound::Included(&start[..]));
+        match self.0.range_mut::<[u8], _>(up_to_start).next_back() {
+            Some((_, earlier_end)) if *earlier_end > start => {
+                if *earlier_end < end {
+                    *earlier_end = end;
+                }
+            }
+            _ => drop(self.0.insert(start, end)),
+        }
     }
 
-    fn last_that_begins_before(&self, end: &[u8]) -> Option<Vec<u8>> {
-        let before = (Bound::Unbounded, Bound::Excluded(end));
-        self.0.range::<[u8], _>(before).next_back().map(|(start, _)| start.clone())
+    fn first_that_begins_between(&self, start: &[u8], end: &[u8]) -> Option<Vec<u8>> {
+        let after = (Bound::Excluded(start), Bound::Unbounded);
+        let (first, _) = self.0.range::<[u8], _>(after).next()?;
+        (first[..] < *end).then(|| first.clone())
     }
 
     fn contains(&self, key: &[u8]) -> bool {
