@@ -243,7 +243,7 @@ impl Dispatcher {
     fn count_by_client(&self) -> LoadTable {
         let mut table = LoadTable::default();
         for (&stream, subscriber) in &self.streams {
-            for key in self.watches.watched_keys(stream) {
+            for (key, _) in self.watches.watched_ranges(stream) {
                 table.add(&subscriber.origin, key, &Load { watches: 1, ..Load::default() });
             }
         }

@@ -24,6 +24,16 @@ pub struct WatchBounds {
     /// The number of changes that one pass over the MVCC history reads for watches that are behind.
     /// The pass then stops at the end of the current revision.
     pub pass_records: usize,
+    /// The number of a stream's watches that one pass over the MVCC history serves. The watches
+    /// that are behind take turns.
+    pub pass_watches: usize,
+    /// The number of (watch, change) matches after which one call of `Watches::on_applied` counts
+    /// as overloaded. The watches of popular keys then fall behind, instead of delaying all others.
+    /// A match that yields no event counts eight times, because no queue fills up to end those.
+    pub round_pairs: usize,
+    /// The number of watches of one change, or of one stream, that do not fall behind because of
+    /// `round_pairs`.
+    pub few_watches: usize,
     /// The lengths of the segments in which the history is indexed by key, in revisions, longest
     /// first. Each must be positive.
     pub segment_revisions: [i64; 4],
@@ -51,6 +61,9 @@ impl Default for WatchBounds {
             response_bytes: 256 << 10,
             fragment_bytes: 2 << 20,
             pass_records: 10_000,
+            pass_watches: 4 << 10,
+            round_pairs: 128 << 10,
+            few_watches: 8,
             segment_revisions: [32_768, 2_048, 128, 8],
             pass_interval: 64,
             revision_changes: 1024,

@@ -61,6 +61,15 @@ impl KeyRange {
         start
     }
 
+    /// The end of the range, in the form that [`Self::parse`] takes.
+    pub(crate) fn range_end(&self) -> &[u8] {
+        match self {
+            KeyRange::Point(_) => &[],
+            KeyRange::Span(_, End::Never) => &[0],
+            KeyRange::Span(_, End::Before(end)) => end,
+        }
+    }
+
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match self {
             KeyRange::Point(only) => only == key,

@@ -56,6 +56,11 @@ impl LargeRevision {
         LargeRevision { records, previous, by_key, is_sorted, values, bytes }
     }
 
+    /// The number of changes.
+    pub(super) fn len(&self) -> usize {
+        self.records.len()
+    }
+
     pub(super) fn has_previous(&self) -> bool {
         !self.previous.is_empty()
     }

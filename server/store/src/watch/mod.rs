@@ -7,6 +7,11 @@
 //! continues, and reads the history when its stream has space again. So a slow reader costs only a
 //! number. A revision with many changes is not looked up change by change: all watches share it.
 //!
+//! Matching changes with the watches that are up to date is shared by all clients, so its work is
+//! bounded: if it takes too long, the watches of popular keys become cursors too. The work for a
+//! cursor is done only when the caller asks for its stream's responses, and can be charged to that
+//! stream's client.
+//!
 //! The guarantees for each watch: events come in the order of their revisions, each once and
 //! without gaps. All events of one revision are in one response, unless the watch allows fragments.
 //! Every response names a revision up to which all events have been sent, except the response that

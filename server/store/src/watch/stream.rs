@@ -25,9 +25,22 @@ pub(super) enum Position {
 /// The memory of a watch besides its keys, in bytes: a measured average that covers its entries in
 /// the stream and in the index of all watches.
 const WATCH_BYTES: usize = 512;
+/// The work of adding a watch to an index, or removing it, in the unit of `Watches::work`.
+pub(super) const WATCH_WORK: usize = 4;
 /// The maximum number of watches of a stream that gets eager progress notifications. Each watch
 /// needs its own, so one request could otherwise cause millions.
 const MAX_EAGER_WATCHES: usize = 16;
+
+/// The capacity for the events of one revision, for watches that are up to date.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Capacity {
+    /// The queues of all streams together have space.
+    Available,
+    /// The queues are full. A watch falls behind if it wants an event.
+    Full,
+    /// Matching has taken too long. A watch falls behind even if it does not want the event.
+    Overloaded,
+}
 
 /// The state and the options of one watch.
 #[derive(Clone, Debug)]
@@ -39,17 +52,25 @@ pub(super) struct Watch {
     pub(super) progress_notify: bool,
     /// Whether events were queued for the watch since progress notifications were last due.
     pub(super) had_events: bool,
+    /// Whether the watch is in the index in which changes are looked up. A watch that is up to date
+    /// always is. One that is behind leaves the index when a change next finds it there.
+    pub(super) is_indexed: bool,
 }
 
 impl Watch {
     pub(super) fn new(request: &WatchRequest, range: KeyRange, position: Position) -> Watch {
         let &WatchRequest { filter, prev_kv, fragment, progress_notify, .. } = request;
         let form = Form { prev_kv, fragment };
-        Watch { range, position, filter, form, progress_notify, had_events: false }
+        let is_indexed = matches!(position, Position::Live { .. });
+        Watch { range, position, filter, form, progress_notify, had_events: false, is_indexed }
     }
 
     fn bytes(&self) -> usize {
         WATCH_BYTES + self.range.len()
+    }
+
+    fn leave_index(&mut self) -> Option<KeyRange> {
+        std::mem::take(&mut self.is_indexed).then(|| self.range.clone())
     }
 
     pub(super) fn wants_previous(&self) -> bool {
@@ -110,6 +131,8 @@ pub(super) struct Stream {
     pub(super) watches: BTreeMap<i64, Watch>,
     /// The approximate memory of the watches, in bytes.
     watch_bytes: usize,
+    /// The number of watches that want `prev_kv`.
+    with_previous: usize,
     next_id: i64,
     queue: VecDeque<Queued>,
     /// Whether changes of later revisions may still be added to the last batch of responses in the
@@ -123,6 +146,8 @@ pub(super) struct Stream {
     queued_control_responses: usize,
     /// The ids of the watches that are behind.
     pub(super) behind: BTreeSet<i64>,
+    /// The watch id at which the next pass over the history begins to choose its watches.
+    next_behind: i64,
     pub(super) wants_progress: bool,
     /// The id of the watch with a future start revision that last delayed a progress response.
     blocking_watch: i64,
@@ -160,6 +185,7 @@ impl Stream {
 
     pub(super) fn add_watch(&mut self, id: i64, watch: Watch) {
         self.watch_bytes += watch.bytes();
+        self.with_previous += usize::from(watch.wants_previous());
         self.watches.insert(id, watch);
     }
 
@@ -206,42 +232,46 @@ impl Stream {
         batch.get_mut(&watch_id).filter(|last| fits(last))
     }
 
-    /// Queues a change for a watch that is up to date. If this stream's queue is full, or all
-    /// queues together are (`has_space` is false), the watch falls behind instead, and reads the
-    /// history later. A revision is never reported partially.
+    /// Queues a change for a watch that is up to date. If this stream's queue is full, or there is
+    /// no `capacity`, the watch falls behind instead, and reads the history later. A revision is
+    /// never reported partially.
+    ///
+    /// Returns the watch's range if the watch is behind, and must now leave the index.
     pub(super) fn push_live(
         &mut self,
         watch_id: i64,
         found: &SharedEvent,
-        has_space: bool,
+        capacity: Capacity,
         bounds: &WatchBounds,
-    ) {
+    ) -> Option<KeyRange> {
         let revision = found.record.revision().main;
         let last = self.extendable(watch_id, revision, bounds).map(|last| last.revision);
         let goes_on = last == Some(revision);
-        let has_space = has_space
+        let has_space = capacity == Capacity::Available
             && self.queued_bytes < bounds.queue_bytes
             && (last.is_some()
                 || self.queued_responses < bounds.queue_responses.max(self.watches.len()));
-        let Some(watch) = self.watches.get_mut(&watch_id) else { return };
-        match watch.position {
-            Position::Live { from } if from <= revision && watch.filter.wants(&found.record) => {}
-            Position::Live { .. } | Position::Cursor { .. } => return,
+        let watch = self.watches.get_mut(&watch_id)?;
+        let Position::Live { from } = watch.position else { return watch.leave_index() };
+        let is_wanted = from <= revision && watch.filter.wants(&found.record);
+        if !is_wanted && capacity != Capacity::Overloaded {
+            return None;
         }
         if !has_space && !goes_on {
-            watch.position = Position::Cursor { next: revision };
+            watch.position = Position::Cursor { next: revision.max(from) };
             self.behind.insert(watch_id);
-            return;
+            return watch.leave_index();
         }
         watch.had_events = true;
         let form = watch.form;
         let event = Source::List(vec![found.event(form.prev_kv).clone()]);
         self.add((watch_id, form), revision, Events(event), bounds);
+        None
     }
 
     /// Whether any watch of the stream wants `prev_kv` in its events.
     pub(super) fn wants_previous(&self) -> bool {
-        self.watches.values().any(Watch::wants_previous)
+        self.with_previous > 0
     }
 
     /// Queues the events of `large`, a revision with many changes, for the up-to-date watches that
@@ -309,10 +339,12 @@ impl Stream {
     }
 
     /// Whether to read the history now for the watches that are behind. This is done when the queue
-    /// is empty, and otherwise at intervals, so that busy up-to-date watches cannot starve them.
+    /// is empty, and at intervals while it has space, so that busy up-to-date watches cannot starve
+    /// them.
     pub(super) fn is_pass_due(&self, bounds: &WatchBounds) -> bool {
+        let is_overdue = self.sent_since_pass >= bounds.pass_interval;
         !self.behind.is_empty()
-            && (self.queue.is_empty() || self.sent_since_pass >= bounds.pass_interval)
+            && (self.queue.is_empty() || is_overdue && self.queued_bytes < bounds.queue_bytes)
     }
 
     /// Removes and returns the next queued response, or its next fragment.
@@ -355,6 +387,7 @@ impl Stream {
     pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watch> {
         let watch = self.watches.remove(&watch_id)?;
         self.watch_bytes -= watch.bytes();
+        self.with_previous -= usize::from(watch.wants_previous());
         self.behind.remove(&watch_id);
         Some(watch)
     }

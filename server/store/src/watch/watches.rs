@@ -6,12 +6,16 @@ use super::event::SharedEvent;
 use super::history_index::HistoryIndex;
 use super::intervals::{Intervals, KeyRange};
 use super::matching::{LargeRevisions, Matches};
-use super::stream::{Position, Stream, Turn, Watch};
+use super::stream::{Capacity, Position, Stream, Turn, WATCH_WORK, Watch};
 use super::{
     ALL_WATCHES, Changes, StreamId, WatchBody, WatchBounds, WatchRefusal, WatchRequest,
     WatchResponse,
 };
 use crate::UserRejection;
+
+/// The further work that is counted for a match that yields no event: see
+/// [`WatchBounds::round_pairs`].
+const FRUITLESS_WORK: u64 = 7;
 
 /// The stream id and the watch id that identify a watch.
 type WatchRef = (StreamId, i64);
@@ -24,6 +28,9 @@ pub struct Watches {
     streams: BTreeMap<StreamId, Stream>,
     /// The approximate size of all queued events, in bytes.
     queued_bytes: usize,
+    /// The number of watches.
+    len: usize,
+    /// The index of the watches that are up to date.
     interested: Intervals<WatchRef>,
     index: HistoryIndex,
     large: LargeRevisions,
@@ -31,6 +38,7 @@ pub struct Watches {
     ready: VecDeque<StreamId>,
     /// The streams that may have a progress request without a response.
     awaiting_progress: BTreeSet<StreamId>,
+    work: u64,
 }
 
 impl Watches {
@@ -41,17 +49,19 @@ impl Watches {
             changes,
             streams: BTreeMap::new(),
             queued_bytes: 0,
+            len: 0,
             interested: Intervals::new(),
             index: HistoryIndex::default(),
             large: LargeRevisions::default(),
             ready: VecDeque::new(),
             awaiting_progress: BTreeSet::new(),
+            work: 0,
         }
     }
 
     /// The number of watches.
     pub fn len(&self) -> usize {
-        self.interested.len()
+        self.len
     }
 
     /// Whether there are no watches.
@@ -80,10 +90,16 @@ impl Watches {
         self.streams.len()
     }
 
-    /// The first key of each watch of a stream.
-    pub fn watched_keys(&self, stream: StreamId) -> impl Iterator<Item = &[u8]> {
+    /// The key and the range end of each watch of a stream.
+    pub fn watched_ranges(&self, stream: StreamId) -> impl Iterator<Item = (&[u8], &[u8])> {
         let watches = self.streams.get(&stream).into_iter().flat_map(|it| it.watches.values());
-        watches.map(|watch| watch.range.start())
+        watches.map(|watch| (watch.range.start(), watch.range.range_end()))
+    }
+
+    /// The work that all calls so far have taken. The unit is one match of a watch with a change,
+    /// which takes about 100 ns.
+    pub fn work(&self) -> u64 {
+        self.work
     }
 
     /// The latest revision that the watches have received. All changes up to it are queued, sent,
@@ -106,7 +122,15 @@ impl Watches {
         self.queued_bytes -= closed.queued_bytes();
         self.awaiting_progress.remove(&stream);
         for (id, watch) in closed.watches {
-            self.interested.remove(&watch.range, (stream, id));
+            self.on_removed((stream, id), &watch);
+        }
+    }
+
+    fn on_removed(&mut self, reference: WatchRef, watch: &Watch) {
+        self.len -= 1;
+        self.work += WATCH_WORK as u64;
+        if watch.is_indexed {
+            self.interested.remove(&watch.range, reference);
         }
     }
 
@@ -116,11 +140,14 @@ impl Watches {
         self.streams.get(&stream).map_or(0, Stream::control_responses)
     }
 
-    /// Creates a watch, and queues the response that confirms or refuses it.
-    pub fn create(&mut self, stream: StreamId, request: &WatchRequest) {
+    /// Creates a watch, and queues the response that confirms or refuses it. Returns the watch's
+    /// id, unless it was refused.
+    pub fn create(&mut self, stream: StreamId, request: &WatchRequest) -> Option<i64> {
         let revision = Some(self.revision());
-        let Some(it) = self.streams.get_mut(&stream) else { return };
-        match Self::admit(it, request) {
+        let it = self.streams.get_mut(&stream)?;
+        let admitted = Self::admit(it, request);
+        let created = admitted.as_ref().ok().map(|&(id, _)| id);
+        match admitted {
             Err(why) => it.push_control(revision, ALL_WATCHES, WatchBody::Refused(why)),
             Ok((id, range)) => {
                 let current = self.changes.revision();
@@ -132,12 +159,18 @@ impl Watches {
                         Position::Cursor { next }
                     }
                 };
-                self.interested.insert(&range, (stream, id));
-                it.add_watch(id, Watch::new(request, range, position));
+                let watch = Watch::new(request, range, position);
+                if watch.is_indexed {
+                    self.interested.insert(&watch.range, (stream, id));
+                }
+                self.len += 1;
+                it.add_watch(id, watch);
                 it.push_control(revision, id, WatchBody::Created);
             }
         }
+        self.work += WATCH_WORK as u64;
         self.announce(stream);
+        created
     }
 
     /// Queues the refusal of a watch for which the client is not authorized.
@@ -168,9 +201,9 @@ impl Watches {
         let revision = Some(self.revision());
         let Some(it) = self.streams.get_mut(&stream) else { return };
         let Some(watch) = it.remove(watch_id) else { return };
-        self.interested.remove(&watch.range, (stream, watch_id));
         it.push_control(revision, watch_id, WatchBody::Canceled);
         it.respond_progress(self.changes.revision());
+        self.on_removed((stream, watch_id), &watch);
         self.announce(stream);
     }
 
@@ -179,6 +212,8 @@ impl Watches {
     pub fn request_progress(&mut self, stream: StreamId) {
         let Some(it) = self.streams.get_mut(&stream) else { return };
         it.wants_progress = !it.watches.is_empty();
+        // The response takes a quick look at each watch.
+        self.work += it.watches.len() as u64 / 8;
         self.awaiting_progress.insert(stream);
         it.respond_progress(self.changes.revision());
         self.announce(stream);
@@ -268,22 +303,27 @@ impl Watches {
     /// by revision. Within a revision, the watches of a stream are served in the order of their
     /// ids.
     fn match_from(&mut self, from: i64) {
-        if self.is_empty() {
+        if self.interested.len() == 0 {
             return;
         }
+        let overloaded_at = self.work + self.bounds.round_pairs as u64;
         let changes = self.changes.clone();
         let mut history = changes.from(from).peekable();
         let mut matches = Matches::new();
         let mut found = Vec::new();
         while let Some(revision) = history.peek().map(|record| record.revision().main) {
-            if matches.find(revision, &mut history, &self.interested, &self.bounds).is_none() {
-                self.deliver_large(revision);
+            let count = matches.find(revision, &mut history, &self.interested, &self.bounds);
+            let is_overloaded = self.work >= overloaded_at;
+            self.work += matches.pairs.len() as u64;
+            if count.is_none() {
+                self.deliver_large(revision, is_overloaded);
                 history = changes.from(revision + 1).peekable();
                 continue;
             }
             found.extend(matches.pairs.chunk_by(|one, next| one.1 == next.1).map(|pairs| {
                 let is_wanted = pairs.iter().any(|((stream, id), _)| {
-                    let watch = self.streams.get(stream).and_then(|stream| stream.watches.get(id));
+                    let stream = self.streams.get(stream).filter(|it| it.wants_previous());
+                    let watch = stream.and_then(|stream| stream.watches.get(id));
                     watch.is_some_and(Watch::wants_previous)
                 });
                 // The previous pair is looked up once, however many watches need it.
@@ -294,7 +334,8 @@ impl Watches {
                     &changes.values,
                 )
             }));
-            self.deliver(&mut matches.pairs, &mut found);
+            let is_popular = matches.pairs.len() > self.bounds.few_watches * found.len();
+            self.deliver(&mut matches.pairs, &mut found, is_overloaded && is_popular);
         }
     }
 
@@ -302,29 +343,49 @@ impl Watches {
         &mut self,
         matched: &mut Vec<(WatchRef, usize)>,
         of_revision: &mut Vec<SharedEvent>,
+        is_overloaded: bool,
     ) {
         matched.sort_unstable();
-        for ((stream, watch_id), position) in matched.drain(..) {
-            if let Some(it) = self.streams.get_mut(&stream) {
+        for of_stream in matched.chunk_by(|one, next| one.0.0 == next.0.0) {
+            let ((stream, _), _) = of_stream[0];
+            let Some(it) = self.streams.get_mut(&stream) else { continue };
+            for &((_, watch_id), position) in of_stream {
                 let before = it.queued_bytes();
                 let has_space = self.queued_bytes < self.bounds.all_queues_bytes
                     || before < self.bounds.own_queue_bytes;
-                it.push_live(watch_id, &of_revision[position], has_space, &self.bounds);
+                let capacity = match (is_overloaded, has_space) {
+                    (true, _) => Capacity::Overloaded,
+                    (false, true) => Capacity::Available,
+                    (false, false) => Capacity::Full,
+                };
+                let event = &of_revision[position];
+                if let Some(range) = it.push_live(watch_id, event, capacity, &self.bounds) {
+                    self.interested.remove(&range, (stream, watch_id));
+                }
                 self.queued_bytes += it.queued_bytes() - before;
+                self.work += if it.queued_bytes() == before { FRUITLESS_WORK } else { 0 };
             }
             self.announce(stream);
         }
+        matched.clear();
         of_revision.clear();
     }
 
     /// Reports a revision with many changes to all streams. They share one copy of it, so the limit
     /// on all queues together is checked only once.
-    fn deliver_large(&mut self, revision: i64) {
+    fn deliver_large(&mut self, revision: i64, is_overloaded: bool) {
         let with_previous = self.streams.values().any(Stream::wants_previous);
         let large = self.large.get(&self.changes, revision, with_previous);
         let has_space = self.queued_bytes < self.bounds.all_queues_bytes;
         for stream in self.streams.keys().copied().collect::<Vec<_>>() {
-            if let Some(it) = self.streams.get_mut(&stream) {
+            let Some(it) = self.streams.get_mut(&stream) else { continue };
+            if it.behind.len() == it.watches.len() {
+                continue;
+            }
+            self.work += it.watches.len() as u64;
+            if is_overloaded && it.watches.len() > self.bounds.few_watches {
+                it.make_cursors(revision, i64::MAX);
+            } else {
                 let before = it.queued_bytes();
                 it.push_large(revision, &large, has_space, &self.bounds);
                 self.queued_bytes += it.queued_bytes() - before;
@@ -374,18 +435,25 @@ impl Watches {
     pub fn next_response(&mut self, stream: StreamId) -> Option<WatchResponse> {
         let it = self.streams.get_mut(&stream)?;
         self.queued_bytes -= it.queued_bytes();
+        let mut ended = Vec::new();
         if it.is_pass_due(&self.bounds) {
-            let over = it.catch_up(&self.changes, &mut self.index, &mut self.large, &self.bounds);
-            for (id, watch) in over {
-                self.interested.remove(&watch.range, (stream, id));
+            let pass = it.catch_up(&self.changes, &mut self.index, &mut self.large, &self.bounds);
+            for (id, range) in pass.caught_up {
+                self.interested.insert(&range, (stream, id));
             }
+            ended = pass.ended;
+            self.work += pass.work as u64;
             it.respond_progress(self.changes.revision());
         }
         let response = it.pop(&self.bounds);
         self.queued_bytes += it.queued_bytes();
+        self.work += u64::from(response.is_some());
         if response.is_none() && it.turn == Turn::Served {
             it.turn = Turn::Idle;
             self.announce(stream);
+        }
+        for (id, watch) in ended {
+            self.on_removed((stream, id), &watch);
         }
         response
     }

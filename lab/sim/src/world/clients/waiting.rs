@@ -298,6 +298,9 @@ fn bounds(random: &mut Random) -> WatchBounds {
         queue_bytes,
         // Derived instead of drawn, because another draw would change the runs of known seeds.
         revision_changes: if queue_bytes == 1_000 { 1 } else { 1024 },
+        round_pairs: if queue_bytes == 1_000 { 1 } else { 128 << 10 },
+        few_watches: 0,
+        pass_watches: if queue_bytes == 1 { 1 } else { 8 << 10 },
         queue_responses: random.pick(&[1, 8, 128]),
         response_bytes: random.pick(&[1, 500, 256 << 10]),
         pass_records: random.pick(&[1, 20, 10_000]),
