@@ -22,9 +22,14 @@ impl Service {
         serial: Option<Serial>,
     ) -> Result<Executed<(i64, i64)>, Error> {
         let ttl_s = ttl_s.max(self.shared.min_lease_ttl_s);
-        let id = if id == 0 { self.shared.lease_ids.next() } else { id };
-        let Executed { response, revision } =
-            self.execute_once(LeaseCommand::Grant { id, ttl_s }, 0, serial).await?;
+        let Executed { response, revision } = loop {
+            let chosen = if id == 0 { self.shared.lease_ids.next() } else { id };
+            match self.execute_once(LeaseCommand::Grant { id: chosen, ttl_s }, 0, serial).await {
+                // A session would only repeat the rejection that it has kept.
+                Err(Error::Rejected(Rejection::LeaseExists)) if id == 0 && serial.is_none() => {}
+                result => break result?,
+            }
+        };
         // Use the id in the response, because a retry within a session gets the id of the first
         // attempt.
         let LeaseResponse::Granted { id, ttl_s } = response else {
