@@ -38,6 +38,9 @@ pub(crate) enum Kind {
 /// Authenticates on `channel` if the options name a user. If the cluster has authentication
 /// disabled, returns a connection without a token.
 async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Status> {
+    if let Some(token) = options.shared_token.as_ref().and_then(|shared| shared.get()) {
+        return Ok(token.clone().attach(channel));
+    }
     let token = match options.credentials() {
         Some((name, password)) => {
             options.trace(format_args!("logging in as {name}"));
@@ -45,6 +48,9 @@ async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Stat
         }
         None => Token::ANONYMOUS,
     };
+    if let Some(shared) = &options.shared_token {
+        shared.get_or_init(|| token.clone());
+    }
     Ok(token.attach(channel))
 }
 

@@ -66,6 +66,9 @@ pub struct Options {
     /// The password that was entered at the prompt.
     #[arg(skip)]
     pub(crate) prompted_password: OnceLock<String>,
+    /// The token of the first login, if the following requests reuse it.
+    #[arg(skip)]
+    pub(crate) shared_token: Option<OnceLock<tenure_connection::Token>>,
     #[command(flatten)]
     pub(crate) tls: TlsOptions,
     /// Format of the output (table: for status, members, hash, endpoint health and snapshot status)

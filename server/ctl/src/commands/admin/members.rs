@@ -1,5 +1,7 @@
 //! Sends a request to every member, because each knows only its own clients.
 
+use std::sync::OnceLock;
+
 use futures_util::future::join_all;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::{Member, MemberListRequest};
@@ -48,6 +50,10 @@ pub(super) async fn ask_all<T>(
     options: &Options,
     call: impl AsyncFn(Admin) -> Result<Response<T>, Status>,
 ) -> Result<Responses<T>, Failure> {
+    // Prompt for the password before the options are copied. Each login would take a password
+    // check, which is slow on a member under load.
+    options.credentials();
+    let options = &Options { shared_token: Some(OnceLock::new()), ..options.clone() };
     let members = members(options).await?;
     let endpoints = options.endpoints()?;
     let ask = async |member: &Member| {
