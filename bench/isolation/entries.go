@@ -19,7 +19,7 @@ type entry struct {
 }
 
 func measureEntries() (entries []entry) {
-	const million, mebibyte, values = 1_000_000, 1 << 20, 63
+	const million, mebibyte, values = 1_000_000, 1 << 20, 31
 	c := connect(context.Background(), members[0], 0)
 	prepare := func(steps ...action) {
 		for _, step := range steps {
@@ -38,8 +38,8 @@ func measureEntries() (entries []entry) {
 
 	// The first checkpoint may have begun before the last put.
 	prepare(keys(large, values, mebibyte), checkpoint, checkpoint)
-	measure("compare 63 MiB of values in files", txn(all(large).compareValues(1), idleDelete))
-	measure("copy 63 MiB of values in files", copies(values))
+	measure("compare 31 MiB of values in files", txn(all(large).compareValues(1), idleDelete))
+	measure("copy 31 MiB of values in files", copies(values))
 
 	prepare(keys(small, million+manyKeys, 16))
 	comparisons := slices.Concat(

@@ -33,6 +33,10 @@ pub enum Error {
     /// The member has ended a stream because it [drains](crate::Draining::All).
     #[error("the member is draining")]
     Draining,
+    /// The member has ended a watch stream, because root has asked for that, or because its user
+    /// has lost the permission for one of its watches.
+    #[error("the watches of this stream were ended by an administrator")]
+    Revoked,
     /// The client's lease expired while the client was waiting for a lock.
     #[error("the lease has expired")]
     LockExpired,
@@ -69,7 +73,7 @@ pub enum Limit {
     ClientMemory,
     /// The limit on the size of the writes in flight.
     Writes,
-    /// The write rate of the client's user.
+    /// The write rate of the client's user, or the growth rate of a prefix with a quota.
     WriteRate,
     /// The limit on this member's pending proposals, or on the leader's uncommitted entries.
     Proposals,

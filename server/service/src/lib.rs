@@ -32,7 +32,7 @@ pub use member::tree_feed::TreeUpdate;
 pub use member::value_reader::ValueReader;
 pub use metrics::{ConnectionMetrics, Latencies, Metrics, WatchGauges, ZooKeeperMetrics};
 pub use predecessor::{Forwarded, Predecessor};
-pub use requests::clients::HeldKey;
+pub use requests::clients::{Disconnected, HeldKey};
 pub use requests::concurrency::HeldLock;
 pub use requests::reads::MAX_INLINE_READ;
 pub use requests::space::SpaceReport;

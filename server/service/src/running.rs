@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -40,7 +41,9 @@ use crate::service::{AuthReadiness, Service, Shared};
 use crate::tasks::auto_compaction::{self, AutoCompaction};
 use crate::tasks::memory_budget::{self, MemoryProbe, Shares};
 use crate::tasks::readiness::{self, OnPhase};
-use crate::tasks::{auth_ready, endings, lost_values, root_user, scrub, secret, space_warnings};
+use crate::tasks::{
+    auth_ready, endings, history_growth, lost_values, root_user, scrub, secret, space_warnings,
+};
 use crate::watch::dispatcher::Dispatcher;
 
 /// The backoff before a member that has not caught up retries a failed read.
@@ -145,20 +148,21 @@ impl Running {
         let mut tasks = JoinSet::new();
         let interval = options.watch_progress_notify_interval;
         let gauges = metrics.watches.clone();
+        let (publish_users, users) = watch::channel(store.users().clone());
         let (dispatcher, watches, slot) =
-            Dispatcher::new(store.changes(), interval, stopping.subscribe(), gauges);
+            Dispatcher::new(store.changes(), users.clone(), interval, stopping.subscribe(), gauges);
         let pool = BlockingPool::start_on(&host).map_err(thread_error)?;
         let compaction_hashes = Arc::new(CompactionHashes::new(pool.clone()));
-        let (publish_users, users) = watch::channel(store.users().clone());
-        let (publish_readiness, auth_readiness) = watch::channel(AuthReadiness::NotYet);
+        let (readiness, auth_readiness) = watch::channel(AuthReadiness::NotYet);
         let (publish_lost_count, lost_count) = watch::channel(0);
         let (publish_lost_values, lost_values) = watch::channel(Arc::default());
         let state = PublishedState::default();
         let (tree_feed, tree_updates) = TreeFeed::new(metrics.zookeeper.clone());
         let (publish_endings, ending_notices) = mpsc::unbounded_channel();
         let writes = WriteAdmission::new();
-        let write_window = WriteWindow::new(&writes.0, options.election_timeout);
+        let write_window = WriteWindow::new(&writes.queue, options.election_timeout);
         let write_rates = Arc::new(WriteRates::default());
+        let has_long_acls = Arc::<AtomicBool>::default();
         let (no_space, warnings) = NoSpaceAlarm::new();
         let publisher = Publisher::new(
             state.clone(),
@@ -169,8 +173,9 @@ impl Running {
             publish_lost_count,
             compaction_hashes.clone(),
             pool.clone(),
-            DelayReporter::new(write_window.clone(), writes.0.clone()),
+            DelayReporter::new(write_window.clone(), writes.queue.clone()),
             write_rates.clone(),
+            has_long_acls.clone(),
             no_space.warnings.clone(),
         );
         dispatcher.spawn(&host, report_fault.clone()).map_err(thread_error)?;
@@ -211,6 +216,7 @@ impl Running {
             writes,
             write_window,
             write_rates,
+            has_long_acls,
             replica_index_limit_bytes: u64::MAX.into(),
             refused_proposals: 0.into(),
             lost_values,
@@ -225,13 +231,8 @@ impl Running {
             stopping: stopping.subscribe(),
         });
         let alone_after = 2 * options.election_timeout;
-        tasks.spawn(auth_ready::run(
-            service.clone(),
-            publish_readiness,
-            has_all_users,
-            alone_after,
-            lost_count.clone(),
-        ));
+        let lost = lost_count.clone();
+        tasks.spawn(auth_ready::run(service.clone(), readiness, has_all_users, alone_after, lost));
         tasks.spawn(lost_values::run(service.clone(), lost_count, publish_lost_values));
         tasks.spawn(endings::run(service.clone(), ending_notices));
         tasks.spawn(space_warnings::run(service.clone(), warnings));
@@ -296,6 +297,7 @@ fn spawn_maintenance(
         options.memory_probe,
         report_fault,
     ));
+    tasks.spawn(history_growth::run(service.clone()));
     tasks.spawn(secret::run(service.clone()));
     if let Some(password) = options.root_password {
         tasks.spawn(root_user::run(service.clone(), password));

@@ -1,6 +1,6 @@
 //! [`Service`], through which a front end makes requests to the member on behalf of a client.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tenure_kv::{Kv, KvReplica, ReadPoint, Replica, Status};
@@ -69,6 +69,8 @@ pub(crate) struct Shared {
     pub(crate) writes: WriteAdmission,
     pub(crate) write_window: Arc<WriteWindow>,
     pub(crate) write_rates: Arc<WriteRates>,
+    /// Whether checking the ACL of some znode may take much longer than changing the znode.
+    pub(crate) has_long_acls: Arc<AtomicBool>,
     /// The size of the index for which this member has memory, if it is a read replica; otherwise
     /// `u64::MAX`.
     pub(crate) replica_index_limit_bytes: AtomicU64,
@@ -297,8 +299,11 @@ impl Service {
     /// Returns the number of requests that were rejected at each limit since the member started.
     pub fn refusals(&self) -> Vec<(Limit, u64)> {
         let Shared { pool, writes, renewal_permits, memory, refused_proposals, .. } = &*self.shared;
-        let queues =
-            pool.queues().into_iter().chain([&writes.0, renewal_permits]).map(FairQueue::refusals);
+        let queues = pool
+            .queues()
+            .into_iter()
+            .chain([&writes.queue, renewal_permits])
+            .map(FairQueue::refusals);
         let proposals = (Limit::Proposals, refused_proposals.load(Ordering::Relaxed));
         queues
             .chain(memory.refusals())
@@ -379,9 +384,9 @@ impl Service {
         &self.shared.writes
     }
 
-    /// The write rate of a client's user, if root has set one.
-    pub fn write_rate(&self, origin: &Origin) -> Option<QuotaLimits> {
-        self.shared.write_rates.of(origin)
+    /// Returns the first of a client's names for which root has set a write rate, and that rate.
+    pub fn write_rate<'a>(&self, origin: &'a Origin) -> Option<(&'a str, QuotaLimits)> {
+        self.shared.write_rates.find(origin.user_names())
     }
 
     /// The limits on client connections.

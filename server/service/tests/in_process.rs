@@ -145,14 +145,13 @@ fn a_token_expires_only_when_it_is_idle() {
 #[test]
 fn an_idle_watch_gets_progress_notifications_and_then_its_event() {
     run(Options::default(), async |service| {
-        let (mut requests, mut responses) = service.watches().open();
+        let (mut requests, mut responses) = service.watches().open(None);
         let started = Instant::now();
         requests.ready().await.unwrap();
-        requests.create(WatchRequest {
-            key: "k".into(),
-            progress_notify: true,
-            ..WatchRequest::default()
-        });
+        requests.create(
+            WatchRequest { key: "k".into(), progress_notify: true, ..WatchRequest::default() },
+            0,
+        );
         assert_eq!(responses.next().await.unwrap().body, WatchBody::Created);
         assert_eq!(responses.next().await.unwrap().body, WatchBody::Progress);
         assert!((590..=600).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());

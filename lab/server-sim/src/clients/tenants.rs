@@ -1,12 +1,17 @@
 //! A tenant who writes more keys than its quota allows, and an operator who observes and
 //! disconnects it through the Admin service. The operator also sets a write rate for root, which
 //! slows down all other clients while authentication is enabled.
+//!
+//! The tenant also sends writes that admission control prices from the state or treats as heavy,
+//! and cancels some of them.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use tenure_api::ApiError;
-use tenure_api::pb::etcdserverpb::PutRequest;
+use tenure_api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use tenure_api::pb::etcdserverpb::request_op::Request;
+use tenure_api::pb::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest};
 use tenure_api::pb::tenurepb::admin_client::AdminClient;
 use tenure_api::pb::tenurepb::quota::Kind;
 use tenure_api::pb::tenurepb::{
@@ -14,7 +19,7 @@ use tenure_api::pb::tenurepb::{
     UsageRequest,
 };
 use tenure_workload::Client;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use super::leases::{Lease, grant};
@@ -40,6 +45,7 @@ pub(super) async fn run(cluster: Rc<Cluster>) {
         let Some(operator) = cluster.dialer.root(member, TIMEOUT).await else { continue };
         let Some(tenant) = cluster.dialer.root(member, TIMEOUT).await else { continue };
         if let Some((key, lease)) = write(&tenant, &directory).await {
+            write_expensively(&tenant, &directory, &key).await;
             disconnect(&cluster, &operator, &tenant, &key, &lease).await;
         }
         check_usage(&cluster, &operator, &directory).await;
@@ -71,6 +77,27 @@ async fn write(tenant: &Client, directory: &str) -> Option<(String, Lease)> {
     Some((key, lease))
 }
 
+/// Sends concurrent transactions that compare the tenant's whole directory, and copy the value of
+/// `key`. They get different timeouts, so that they are cancelled in different steps of admission.
+async fn write_expensively(tenant: &Client, directory: &str, key: &str) {
+    let range = list(directory);
+    let compare = Compare {
+        key: range.key,
+        range_end: range.range_end,
+        result: CompareResult::Greater.into(),
+        target: CompareTarget::Version.into(),
+        target_union: Some(TargetUnion::Version(0)),
+    };
+    let copy = PutRequest { ignore_value: true, ignore_lease: true, ..put(key, "") };
+    let copy = RequestOp { request: Some(Request::RequestPut(copy)) };
+    let send = async |comparisons, timeout_ms| {
+        let compare = vec![compare.clone(); comparisons];
+        let txn = TxnRequest { compare, success: vec![copy.clone()], failure: Vec::new() };
+        let _ = timeout(Duration::from_millis(timeout_ms), tenant.kv().txn(txn)).await;
+    };
+    tokio::join!(send(10, 300), send(10, 20), send(1, 300), send(10, 3));
+}
+
 /// Finds the connection of the tenant that has just written `key`, and closes it. The operator is
 /// connected to the same process.
 async fn disconnect(
@@ -97,7 +124,7 @@ async fn disconnect(
         format!("{address} holds {key}, and has no write in the load")
     });
 
-    let request = DisconnectRequest { address: address.clone() };
+    let request = DisconnectRequest { address: address.clone(), ..DisconnectRequest::default() };
     operator.with_timeout(admin.disconnect(request)).await.ok()?;
     tracing::info!("operator: has disconnected {address}");
     sleep(RETRY_DELAY).await;

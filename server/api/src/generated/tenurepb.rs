@@ -144,6 +144,9 @@ pub struct DisconnectRequest {
     /// IP, IP:PORT or "local".
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
+    /// Instead of an address: a user, or a ZooKeeper identity such as "sasl:kafka".
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DisconnectResponse {
@@ -151,6 +154,9 @@ pub struct DisconnectResponse {
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
     #[prost(uint64, tag = "2")]
     pub closed: u64,
+    /// The number of the user's watch streams that were ended.
+    #[prost(uint64, tag = "3")]
+    pub ended_streams: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndSessionRequest {

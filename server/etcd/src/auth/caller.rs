@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use tenure_kv::ReadPoint;
+use tenure_service::admission::memory_budget;
 use tenure_service::{Error, Service, activity};
 use tenure_store::{Caller, Proof, Rejection, Users};
 use tonic::{Request, Status};
@@ -66,9 +67,10 @@ impl Credentials {
     }
 }
 
-/// Notes the caller in the record of the current request.
+/// Attributes the current request to the caller, in admission control and in its record.
 pub(crate) fn note_user(caller: Option<&Caller>) {
     if let Some(Caller::User { name, .. }) = caller {
+        memory_budget::set_user(name);
         activity::note(|record| record.origin.set_user(name));
     }
 }

@@ -39,6 +39,8 @@ pub(crate) fn to_status(error: Error) -> Status {
         Error::Stalled => Status::deadline_exceeded(error.to_string()),
         Error::Canceled => ApiError::Canceled.into(),
         Error::Draining => ApiError::Draining.into(),
+        // Clients then create their watches again, and learn which of them are denied.
+        Error::Revoked => Status::unavailable(format!("tenure: {error}")),
         Error::LockExpired => Status::unknown("mutex: session is expired"),
         Error::Internal(text) => Status::internal(text),
     }

@@ -12,6 +12,7 @@ use axum::body::{Bytes, HttpBody};
 use axum::http::Response;
 use http_body::{Frame, SizeHint};
 use tenure_service::admission::memory_budget::Reservation;
+use tenure_service::admission::runtime_time::Turn;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -34,13 +35,14 @@ pub(crate) type Call = Pin<Box<dyn Future<Output = Result<Response<Body>, Infall
 pub(crate) struct PendingResponse {
     call: Call,
     reserved: Option<Arc<Reservation>>,
+    turn: Turn,
 }
 
 impl PendingResponse {
     /// Wraps a call. `reserved` is the request's memory reservation, which is held until the
     /// response has been sent; it is `None` if admission control has rejected the request.
     pub(crate) fn new(call: Call, reserved: Option<Arc<Reservation>>) -> PendingResponse {
-        PendingResponse { call, reserved }
+        PendingResponse { call, reserved, turn: Turn::default() }
     }
 }
 
@@ -48,17 +50,26 @@ impl Future for PendingResponse {
     type Output = Result<Response<ResponseBody>, h2::Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let PendingResponse { call, reserved } = &mut *self;
-        let response = match reserved {
-            Some(reserved) => reserved.client().serve(|| call.as_mut().poll(cx)),
-            None => call.as_mut().poll(cx),
+        let PendingResponse { call, reserved, turn } = &mut *self;
+        let mut poll = |cx: &mut Context<'_>| {
+            let response = match &*reserved {
+                Some(reserved) => reserved.serve(|| call.as_mut().poll(cx)),
+                None => call.as_mut().poll(cx),
+            };
+            let Ok(response) = ready!(response);
+            if let Some(&reason) = response.extensions().get::<h2::Reason>() {
+                return Poll::Ready(Err(reason.into()));
+            }
+            Poll::Ready(Ok(response.map(|body| ResponseBody::new(body, reserved.clone(), cx))))
         };
-        let Ok(response) = ready!(response);
-        if let Some(&reason) = response.extensions().get::<h2::Reason>() {
-            return Poll::Ready(Err(reason.into()));
+        let result = match &*reserved {
+            Some(reserved) => reserved.client().poll_fairly(turn, cx, poll),
+            None => poll(cx),
+        };
+        if result.is_ready() {
+            *reserved = None;
         }
-        let reserved = reserved.take();
-        Poll::Ready(Ok(response.map(|body| ResponseBody::new(body, reserved, cx))))
+        result
     }
 }
 
@@ -72,12 +83,18 @@ pub(crate) struct ResponseBody {
     first: Option<Next>,
     reserved: Option<Arc<Reservation>>,
     included_bytes: usize,
+    turn: Turn,
 }
 
 impl ResponseBody {
     fn new(body: Body, reserved: Option<Arc<Reservation>>, cx: &mut Context<'_>) -> ResponseBody {
-        let mut response =
-            ResponseBody { body, first: None, reserved, included_bytes: INCLUDED_BYTES };
+        let mut response = ResponseBody {
+            body,
+            first: None,
+            reserved,
+            included_bytes: INCLUDED_BYTES,
+            turn: Turn::default(),
+        };
         if !response.body.is_end_stream()
             && let Poll::Ready(first) = response.poll_next(cx)
         {
@@ -86,10 +103,20 @@ impl ResponseBody {
         response
     }
 
+    /// Polls for the next frame in the client's turn, because encoding or compressing it takes
+    /// time.
+    fn poll_next_fairly(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+        let Some(reserved) = self.reserved.clone() else { return self.poll_next(cx) };
+        let mut turn = std::mem::take(&mut self.turn);
+        let next = reserved.client().poll_fairly(&mut turn, cx, |cx| self.poll_next(cx));
+        self.turn = turn;
+        next
+    }
+
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         let ResponseBody { body, reserved, .. } = self;
         let frame = match reserved {
-            Some(reserved) => reserved.client().serve(|| Pin::new(body).poll_frame(cx)),
+            Some(reserved) => reserved.serve(|| Pin::new(body).poll_frame(cx)),
             None => Pin::new(body).poll_frame(cx),
         };
         let frame = match ready!(frame) {
@@ -122,7 +149,7 @@ impl HttpBody for ResponseBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Next> {
         match self.first.take() {
             Some(first) => Poll::Ready(first),
-            None => self.poll_next(cx),
+            None => self.poll_next_fairly(cx),
         }
     }
 

@@ -151,6 +151,7 @@ impl Services {
             self.handle.service.fitness(),
         );
         let is_stream = matches!(service, Service::Watch(_)) || request.uri().path() == KEEP_ALIVE;
+        let of_certificate = common_name.is_some().then(|| reserved.clone());
         let mut request = request.map(|body| {
             let body = Counted::new(body, reserved, self.max_message_bytes);
             Metered::request(if is_stream { body.streaming() } else { body }, counted.as_ref())
@@ -161,12 +162,12 @@ impl Services {
         let mut call: Call = if let Err(status) = &cancellation {
             Box::pin(refuse(request, status.clone()))
         } else if is_anybody(&self.handle.service, request.headers()) {
-            if common_name.is_some()
+            if let Some(reserved) = of_certificate
                 && let Some(user) =
                     Credentials::new(request.headers(), common_name).certificate_user()
             {
                 if let Some(counted) = &mut counted {
-                    counted.recording.enter(|| note_user(Some(&user)));
+                    counted.recording.enter(|| reserved.serve(|| note_user(Some(&user))));
                 }
                 request.extensions_mut().insert(Arc::new(user));
             }

@@ -64,14 +64,25 @@ impl AdminService {
         Ok(Response::new(pb::HoldersResponse { header, holders, count }))
     }
 
+    #[expect(clippy::unused_async, reason = "all handlers have one signature")]
     pub(crate) async fn disconnect(
         &self,
         request: Request<pb::DisconnectRequest>,
     ) -> Result<Response<pb::DisconnectResponse>, Status> {
-        let address = Address::parse(&request.get_ref().address)
-            .ok_or_else(|| Status::invalid_argument("tenure: expected IP, IP:PORT or local"))?;
-        let closed = self.service_for(&request)?.disconnect(address).await.map_err(to_status)?;
-        Ok(Response::new(pb::DisconnectResponse { header: Some(self.handle.header(0)), closed }))
+        let service = self.service_for(&request)?;
+        let pb::DisconnectRequest { address, user } = request.into_inner();
+        let invalid = || Status::invalid_argument("tenure: expected IP, IP:PORT, local or a user");
+        let (closed, ended_streams) = if user.is_empty() {
+            let address = Address::parse(&address).ok_or_else(invalid)?;
+            (service.disconnect(address).map_err(to_status)?, 0)
+        } else if address.is_empty() {
+            let disconnected = service.disconnect_user(&user).map_err(to_status)?;
+            (disconnected.connections, disconnected.streams)
+        } else {
+            return Err(invalid());
+        };
+        let header = Some(self.handle.header(0));
+        Ok(Response::new(pb::DisconnectResponse { header, closed, ended_streams }))
     }
 
     pub(crate) async fn end_session(

@@ -163,7 +163,8 @@ impl Observer {
     /// `after`. Returns when the key is deleted, or a compaction cancels the watch on it.
     async fn follow(&self, key: Bytes, after: i64) -> Result<(), Status> {
         let request = WatchRequest { key, start_revision: after + 1, ..WatchRequest::default() };
-        let mut responses = self.handle.service.watches().watch(vec![request]);
+        let service = &self.handle.service;
+        let mut responses = service.watches().watch(service.caller(), vec![request]);
         loop {
             match responses.next().await.map_err(to_status)?.body {
                 WatchBody::Events { events, .. } => {
@@ -186,7 +187,8 @@ impl Observer {
         let (key, range_end) = lock::interval(&self.name);
         let request =
             WatchRequest { key, range_end, start_revision: after + 1, ..WatchRequest::default() };
-        let mut responses = self.handle.service.watches().watch(vec![request]);
+        let service = &self.handle.service;
+        let mut responses = service.watches().watch(service.caller(), vec![request]);
         while !matches!(
             responses.next().await.map_err(to_status)?.body,
             WatchBody::Events { .. } | WatchBody::Compacted { .. }

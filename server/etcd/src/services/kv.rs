@@ -9,7 +9,8 @@ use tenure_service::MAX_INLINE_READ;
 use tenure_service::activity::{Class, note};
 use tenure_service::admission::fair_queue::Permit;
 use tenure_store::{
-    Access, HasValues, RangeRequest, Rejection, Selection, Snapshot, SortTarget, TxnRequest,
+    Access, Cost, HasValues, RangeRequest, Rejection, ResponseOp, Selection, Snapshot, SortTarget,
+    TxnRequest, TxnResponse,
 };
 use tonic::{Request, Response, Status};
 
@@ -144,10 +145,11 @@ impl KvService {
             );
             return Ok(Response::new(chunks.send(pool, None)));
         }
-        let Admitted { read, response, state, responder } =
-            service.admit_large_read(is_serializable, access(&request), state, responder).await?;
-        let selection = pool.run(move || {
-            let _read = read;
+        let cost = Cost::of_range(&request, &state);
+        let Admitted { read, response, state, responder } = service
+            .admit_large_read(cost, is_serializable, access(&request), state, responder)
+            .await?;
+        let selection = pool.run_read(read, move |_| {
             let state = state;
             state.select(&request)
         });
@@ -185,7 +187,8 @@ impl KvService {
         if response.size_bytes() <= MAX_INLINE_READ.bytes {
             return Ok(Response::new(responder.delete_range(self.load_executed(response).await?)));
         }
-        Box::pin(self.respond_in_chunks(move |_| Chunks::delete_range(responder, response))).await
+        Box::pin(self.respond_in_chunks(0, move |_| Chunks::delete_range(responder, response)))
+            .await
     }
 
     pub(crate) async fn txn(
@@ -206,8 +209,12 @@ impl KvService {
         if response.size_bytes() <= MAX_INLINE_READ.bytes {
             return Ok(Response::new(responder.txn(self.load_executed(response).await?)));
         }
-        Box::pin(self.respond_in_chunks(move |is_over| Chunks::txn(responder, response, is_over)))
-            .await
+        // The size of deferred reads is unknown, so several of them count as a long read.
+        let cost_bytes = if count_deferred(&response) > 1 { u64::MAX } else { 0 };
+        Box::pin(self.respond_in_chunks(cost_bytes, move |is_over| {
+            Chunks::txn(responder, response, is_over)
+        }))
+        .await
     }
 
     pub(crate) async fn compact(
@@ -259,8 +266,10 @@ impl KvService {
         responder: Responder,
     ) -> Result<Response<pb::RangeResponse>, Status> {
         let pool = self.handle.service.pool();
-        let Admitted { read, response, state, responder } =
-            self.admit_large_read(is_serializable, access(&request), state, responder).await?;
+        let cost = Cost::of_range(&request, &state);
+        let Admitted { read, response, state, responder } = self
+            .admit_large_read(cost, is_serializable, access(&request), state, responder)
+            .await?;
         let is_readable = request.revision <= 0
             || (state.compact_revision()..=state.revision()).contains(&request.revision);
         let shared = is_readable.then(|| self.ranges.find(&request, state.revision())).flatten();
@@ -271,8 +280,7 @@ impl KvService {
             let chunks = Chunks::encoded_range(responder, revision, body.clone());
             return Ok(LargeResponse::new(&self.handle.service, chunks, response).respond());
         }
-        let chunks = pool.run(move || {
-            let _read = read;
+        let chunks = pool.run_read(read, move |_| {
             let encode = || {
                 let read = |value: &_| this.handle.service.values().read(value);
                 Chunks::encode_range(state.select(&request).ok()?, MAX_SHARED_BYTES, &read)
@@ -297,11 +305,12 @@ impl KvService {
     ) -> Result<Response<pb::TxnResponse>, Status> {
         let pool = self.handle.service.pool();
         let is_serializable = request.is_serializable();
-        let Admitted { read, response: permit, state, responder } =
-            self.admit_large_read(is_serializable, Access::Txn(&request), state, responder).await?;
+        let cost = Cost::of_read_txn(&request, &state);
+        let Admitted { read, response: permit, state, responder } = self
+            .admit_large_read(cost, is_serializable, Access::Txn(&request), state, responder)
+            .await?;
         let this = self.clone();
-        let chunks = pool.run_in_steps(move |is_over| {
-            let _read = read;
+        let chunks = pool.run_read(read, move |is_over| {
             let response = state
                 .read_txn_lazily(&request, MAX_COMPARED_KEYS)
                 .map_err(|why| this.rejected(why))?;
@@ -318,6 +327,7 @@ impl KvService {
     /// queued requests do not keep old states in memory.
     async fn admit_large_read(
         &self,
+        cost: Cost,
         is_serializable: bool,
         access: Access<'_>,
         state: Snapshot,
@@ -325,13 +335,13 @@ impl KvService {
     ) -> Result<Admitted, Status> {
         let pool = self.handle.service.pool();
         if let Some(response) = pool.try_response_permit()
-            && let Some(read) = pool.try_read_permit()
+            && let Some(read) = pool.try_read_permit(cost.bytes())
         {
             return Ok(Admitted { read, response, state, responder });
         }
         pool.discard(state);
         let response = pool.response_permit().await.map_err(to_status)?;
-        let read = pool.read_permit().await.map_err(to_status)?;
+        let read = pool.read_permit_for(cost.bytes()).await.map_err(to_status)?;
         let (state, responder) = self.state(is_serializable, access).await?;
         Ok(Admitted { read, response, state, responder })
     }
@@ -340,14 +350,12 @@ impl KvService {
     /// rejected, so this waits for the blocking pool even if its queues are full.
     async fn respond_in_chunks<T: Default>(
         &self,
+        cost_bytes: u64,
         chunks: impl FnOnce(&dyn Fn() -> bool) -> Result<Chunks, EncodeError> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let pool = self.handle.service.pool();
-        let (read, response) = pool.permits_for_executed().await.map_err(to_status)?;
-        let chunks = pool.run_in_steps(move |is_over| {
-            let _read = read;
-            chunks(is_over)
-        });
+        let (read, response) = pool.permits_for_executed(cost_bytes).await.map_err(to_status)?;
+        let chunks = pool.run_read(read, chunks);
         let chunks = chunks.await.map_err(|_| ApiError::Stopped)?.map_err(|why| match why {
             EncodeError::Unreadable(error) => {
                 executed_status(self.handle.service.values().on_unreadable(error))
@@ -366,6 +374,16 @@ fn select_at_once(state: &Snapshot, request: &RangeRequest) -> Result<Option<Sel
     } else {
         state.select_within(request, MAX_INLINE_READ).map_err(rejected)
     }
+}
+
+/// Counts the reads of an executed transaction that still have to be run.
+fn count_deferred(response: &TxnResponse) -> usize {
+    let count = |operation: &ResponseOp| match operation {
+        ResponseOp::Deferred(_) => 1,
+        ResponseOp::Txn(nested) => count_deferred(nested),
+        ResponseOp::Range(_) | ResponseOp::Put(_) | ResponseOp::DeleteRange(_) => 0,
+    };
+    response.responses.iter().map(count).sum()
 }
 
 /// Returns the permission that a Range request needs: read access to its key range.

@@ -50,8 +50,7 @@ pub(crate) async fn respond<T: Message + Default>(
     let read = pool.read_permit().await.map_err(to_status)?;
     let latest = handle.read().await?;
     let caller = handle.clone();
-    let chunks = pool.run(move || {
-        let _read = read;
+    let chunks = pool.run_read(read, move |_| {
         // The permission check may take as long as building the list, so it runs here too.
         caller.permit(&latest.state, access)?;
         Chunks::whole(&list(latest)).map_err(encode_error)

@@ -148,7 +148,7 @@ impl Origin {
     }
 
     /// The first name that the client has proved. ZooKeeper's digest scheme accepts any name.
-    pub(crate) fn verified_user(&self) -> Option<&str> {
+    pub fn verified_user(&self) -> Option<&str> {
         self.user_names().find(|name| self.protocol != Protocol::ZooKeeper || is_proved(name))
     }
 }

@@ -68,6 +68,7 @@ pub(super) enum Step {
 
 /// The description of a request, its result and its timing.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Record {
     /// The client.
     pub origin: Origin,

@@ -7,9 +7,10 @@
 //! not.
 //!
 //! Hashes of the store and password checks have their own queues, so a list never waits behind
-//! them. Each queue is fair among clients ([`crate::admission::fair_queue`]). The password threads
-//! have normal priority, because next to one busy process a login would otherwise take ten times as
-//! long.
+//! them. Each queue is fair among clients ([`crate::admission::fair_queue`]). A read cannot be
+//! preempted, so a few more threads are reserved for tenants that have no read running. The
+//! password threads have normal priority, because next to one busy process a login would otherwise
+//! take ten times as long.
 
 use std::io;
 use std::num::NonZero;
@@ -28,6 +29,14 @@ use crate::error::{Error, Limit};
 
 /// Maximum number of large responses that are sent concurrently. Each keeps its unsent data alive.
 const MAX_RESPONSES: usize = 64;
+/// The number of further large responses for tenants that have none in flight.
+const RESERVED_RESPONSES: usize = 192;
+/// The number of further threads for the reads of tenants that have none running.
+const RESERVED_READS: usize = 3;
+/// The cost above which a read takes too long for the reserve, in bytes: about 100 ms.
+const LONG_READ_BYTES: u64 = 8 << 20;
+/// The CPU time of a read that counts as one request in fair queueing.
+const TIME_PER_READ: Duration = Duration::from_millis(1);
 /// Maximum number of backup snapshots that are sent concurrently. Each keeps an old state in
 /// memory.
 const MAX_BACKUPS: usize = 8;
@@ -51,6 +60,7 @@ type Executor = Box<dyn Fn(Work) + Send + Sync>;
 pub struct BlockingPool {
     work: Executor,
     password_work: Executor,
+    prompt_work: Executor,
     reads: FairQueue,
     hashes: FairQueue,
     passwords: FairQueue,
@@ -59,13 +69,14 @@ pub struct BlockingPool {
     /// The total size of the data that the store has dropped since the member started. Responses in
     /// flight may still keep such data alive.
     dropped_bytes: AtomicU64,
+    is_simulated: bool,
 }
 
 impl BlockingPool {
     /// Starts the pool's threads, which end when the pool is dropped.
     ///
     /// Reads get one thread fewer than there are cores (at least one), passwords get the same
-    /// number, and hashes get one thread.
+    /// number, and hashes get one thread. Reads and hashes have a reserve besides.
     ///
     /// # Errors
     ///
@@ -84,16 +95,24 @@ impl BlockingPool {
         };
         let readers = (cores - 1).max(1);
         Ok(Arc::new(BlockingPool {
-            work: start_pool(host, "blocking", readers + 1, NICENESS)?,
+            work: start_pool(host, "blocking", readers + RESERVED_READS + 2, NICENESS)?,
             password_work: start_pool(host, "password", readers, 0)?,
-            reads: FairQueue::new(Policy::permits(Limit::Reads, readers, MAX_WAITING)),
-            hashes: FairQueue::new(Policy::permits(Limit::Hashes, 1, MAX_WAITING_HASHES)),
+            prompt_work: start_pool(host, "prompt", 1, 0)?,
+            reads: FairQueue::new(
+                Policy::permits(Limit::Reads, readers, MAX_WAITING).with_reserve(RESERVED_READS),
+            ),
+            hashes: FairQueue::new(
+                Policy::permits(Limit::Hashes, 1, MAX_WAITING_HASHES).with_reserve(1),
+            ),
             passwords: FairQueue::new(Policy::permits(Limit::Passwords, readers, MAX_WAITING)),
             responses: FairQueue::new(
-                Policy::permits(Limit::Responses, MAX_RESPONSES, MAX_WAITING).long_lived(),
+                Policy::permits(Limit::Responses, MAX_RESPONSES, MAX_WAITING)
+                    .long_lived()
+                    .with_reserve(RESERVED_RESPONSES),
             ),
             backups: FairQueue::new(Policy::permits(Limit::Backups, MAX_BACKUPS, 0).long_lived()),
             dropped_bytes: AtomicU64::new(0),
+            is_simulated: host.is_simulated(),
         }))
     }
 
@@ -102,9 +121,14 @@ impl BlockingPool {
         self.reads.acquire(1).await
     }
 
-    /// Returns a permit for a large read if one is available without waiting.
-    pub fn try_read_permit(&self) -> Option<Permit> {
-        self.reads.try_acquire(1)
+    /// Waits like [`Self::read_permit`], for a read with this estimated [cost](tenure_store::Cost).
+    pub async fn read_permit_for(&self, cost_bytes: u64) -> Result<Permit, Error> {
+        self.reads.acquire(read_slots(cost_bytes)).await
+    }
+
+    /// Returns a permit for a large read with this cost if one is available without waiting.
+    pub fn try_read_permit(&self, cost_bytes: u64) -> Option<Permit> {
+        self.reads.try_acquire(read_slots(cost_bytes))
     }
 
     /// Waits for a permit to hash the whole store. Fails with [`Error::Overloaded`] if the queue is
@@ -153,10 +177,10 @@ impl BlockingPool {
     ///
     /// # Errors
     ///
-    /// Fails if the request is shed, or the wait times out.
-    pub async fn permits_for_executed(&self) -> Result<(Permit, Permit), Error> {
-        let response = self.responses.acquire_unbounded().await?;
-        Ok((self.reads.acquire_unbounded().await?, response))
+    /// Only if the member has stopped.
+    pub async fn permits_for_executed(&self, cost_bytes: u64) -> Result<(Permit, Permit), Error> {
+        let response = self.responses.acquire_unbounded(1).await?;
+        Ok((self.reads.acquire_unbounded(read_slots(cost_bytes)).await?, response))
     }
 
     /// Runs `work` on a pool thread, unless the returned receiver is dropped before the work
@@ -177,6 +201,35 @@ impl BlockingPool {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
         run_on(&self.password_work, MAX_WORK, |_| work())
+    }
+
+    /// Runs `work` like [`Self::run`], on a thread with normal priority that no client's request
+    /// uses. This is for root's diagnosis, and for the member's own short scans.
+    pub(crate) fn run_promptly<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        run_on(&self.prompt_work, MAX_WORK, |_| work())
+    }
+
+    /// Runs a large read like [`Self::run_in_steps`], and holds its `permit` meanwhile. The read's
+    /// client is charged for the CPU time in fair queueing.
+    pub fn run_read<T: Send + 'static>(
+        &self,
+        permit: Permit,
+        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let is_timed = !self.is_simulated;
+        self.run_in_steps(move |is_over| {
+            let began = cpu_time();
+            let result = work(is_over);
+            if is_timed {
+                let took = cpu_time().saturating_sub(began);
+                permit.settle(took.div_duration_f64(TIME_PER_READ) as usize);
+            }
+            drop(permit);
+            result
+        })
     }
 
     /// Runs interruptible `work` like [`Self::run`].
@@ -207,6 +260,12 @@ impl BlockingPool {
         // If the threads have ended at shutdown, the value is dropped on this thread.
         (self.work)(Box::new(move || drop(garbage)));
     }
+}
+
+/// Returns the slots that a read takes. A long one takes two, which exceeds any tenant's allowance,
+/// so that the threads of the reserve are never busy for long.
+fn read_slots(cost_bytes: u64) -> usize {
+    1 + usize::from(cost_bytes > LONG_READ_BYTES)
 }
 
 /// Starts `threads` threads that share one work queue. They end when the returned executor is

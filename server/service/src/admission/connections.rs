@@ -104,6 +104,8 @@ impl Connections {
         metrics: ConnectionMetrics,
     ) -> Connections {
         metrics.limit.set(limit as i64);
+        // A new connection has no user yet, so a user with many hosts could lock all others out.
+        memory.limit_user_connections(limit - limit / 16);
         let descriptors = Arc::new(Semaphore::new(limit));
         Connections {
             descriptors,

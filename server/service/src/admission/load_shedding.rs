@@ -1,5 +1,5 @@
 //! Load shedding: limits the queued writes of each client host to two seconds' worth of that host's
-//! recent throughput (ADR 28).
+//! recent throughput.
 //!
 //! A write that would wait longer is better rejected immediately. No fixed number of bytes would
 //! work, because a burst that one cluster absorbs in a moment keeps another busy for a minute. So
@@ -49,15 +49,20 @@ impl Backlog {
         self.bytes_by_connection.get(&connection).copied().unwrap_or(0)
     }
 
-    /// Adds a write to the backlog, unless it is shed. Returns whether the write was added.
-    pub(crate) fn admit(&mut self, now: Instant, connection: u64, bytes: usize) -> bool {
-        self.observe(now);
-        if self.refuses(connection, bytes) {
+    /// Whether a write that arrives `now` is shed.
+    pub(crate) fn sheds(&mut self, now: Instant, connection: u64, bytes: usize) -> bool {
+        if self.bytes == 0 {
             return false;
         }
+        self.observe(now);
+        self.refuses(connection, bytes)
+    }
+
+    /// Adds a write to the backlog.
+    pub(crate) fn add(&mut self, now: Instant, connection: u64, bytes: usize) {
+        self.observe(now);
         self.bytes += bytes;
         *self.bytes_by_connection.entry(connection).or_default() += bytes;
-        true
     }
 
     /// Removes a write that leaves the queue to be executed, and counts it towards the throughput.
@@ -97,6 +102,17 @@ mod tests {
     use super::*;
 
     const LARGE: usize = 1 << 20;
+
+    impl Backlog {
+        /// Adds a write unless it is shed, and returns whether it was added.
+        fn admit(&mut self, now: Instant, connection: u64, bytes: usize) -> bool {
+            let is_admitted = !self.sheds(now, connection, bytes);
+            if is_admitted {
+                self.add(now, connection, bytes);
+            }
+            is_admitted
+        }
+    }
 
     #[test]
     fn queueing_delay_under_overload_is_one_period_at_any_throughput() {

@@ -3,30 +3,32 @@
 //! Any client can send the first half of any number of requests, leave any number of responses
 //! unread, or open any number of streams. So all memory that is held for a client is counted, at
 //! the cost of a few atomic additions per request. When the budget is exhausted, the largest
-//! connections of the host that uses the most memory are closed. (Rejecting new requests instead
-//! would let a client that has filled the budget keep it, and fixed shares would be too small for
-//! well-behaved clients.)
+//! connections of the user, or else the host, that uses the most memory are closed. (Rejecting new
+//! requests instead would let a client that has filled the budget keep it, and fixed shares would
+//! be too small for well-behaved clients.)
 //!
 //! Each connection has a small free allowance that does not count against the budget, so ten
 //! thousand well-behaved clients are served if there are enough descriptors. Connections beyond a
 //! maximum number get no allowance, and count in full.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+mod current;
+mod registry;
+
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use tenure_net::ReasonThrottle;
 use tenure_net::socket::RemoteAddr;
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::activity::{Address, note};
+use self::current::AtomicUser;
+pub use self::current::{set_user, spawn};
+use self::registry::Connected;
+use super::client_id::ClientId;
+use super::runtime_time::RuntimeTime;
+use crate::activity::Address;
 use crate::error::{Error, Limit};
 
 /// Upper bound on the memory budget that all clients share. The first [`FREE_BYTES`] of each
@@ -47,9 +49,6 @@ const RESERVED_BYTES: usize = 64 << 20;
 /// When the memory budget is exhausted, connections are closed until their memory adds up to this
 /// many bytes.
 const FREED_BYTES: usize = 16 << 20;
-/// After connections were told to close because the memory budget is exhausted, the longest wait
-/// for them to release their memory before more connections may be closed.
-const FREED_AFTER: Duration = Duration::from_secs(1);
 /// The flow control window of a request stream: the number of bytes that a client may send before
 /// the server reads them.
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -60,46 +59,6 @@ const CONNECTION_BYTES: usize = 36 << 10;
 const REQUEST_BYTES: usize = 24 << 10;
 /// Estimated memory of a header apart from its name and value.
 const HEADER_BYTES: usize = 128;
-
-/// The user, host and connection of a request, for fair queueing and memory accounting.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ClientId {
-    /// A hash of the user's name, if the client has proved one.
-    pub user: Option<u64>,
-    /// The client's host address; `None` for a Unix socket and for the member itself.
-    pub host: Option<IpAddr>,
-    /// The connection's number, which is unique within this process; 0 for the member itself.
-    pub connection: u64,
-}
-
-impl ClientId {
-    /// Returns the id of the client that the current task serves, or the id of the member itself if
-    /// the task serves no client.
-    pub fn current() -> ClientId {
-        let hash = |name: &str| BuildHasherDefault::<DefaultHasher>::new().hash_one(name);
-        let user = note(|record| record.origin.verified_user().map(hash)).flatten();
-        CURRENT_CLIENT.try_with(|client| ClientId { user, ..client.origin }).unwrap_or(ClientId {
-            user,
-            host: None,
-            connection: 0,
-        })
-    }
-}
-
-tokio::task_local! {
-    /// The client that the current task serves. This is a task-local value because the client is
-    /// known where a request arrives, but needed only many calls deeper.
-    static CURRENT_CLIENT: Arc<Client>;
-}
-
-/// Spawns a task that inherits the current task's client, if there is one. The new task may outlive
-/// the request.
-pub fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-    match CURRENT_CLIENT.try_with(Arc::clone) {
-        Ok(client) => tokio::spawn(CURRENT_CLIENT.scope(client, task)),
-        Err(_) => tokio::spawn(task),
-    }
-}
 
 /// Reserves a flow control window ([`STREAM_WINDOW_BYTES`]) for the current client. Returns `None`
 /// if there is no current client.
@@ -131,24 +90,20 @@ pub struct MemoryBudget {
     /// of each connection.
     reserved_bytes: AtomicUsize,
     connected: Mutex<Connected>,
+    /// Maximum number of connections of one user.
+    max_user_connections: AtomicUsize,
+    runtime_time: Arc<RuntimeTime>,
     refusals: AtomicU64,
     stalls: AtomicU64,
-}
-
-#[derive(Default)]
-struct Connected {
-    last_number: u64,
-    clients: BTreeMap<u64, Arc<Client>>,
-    /// The clients that were last told to close their connections because the budget was exhausted.
-    leaving: Vec<Weak<Client>>,
-    last_told: Option<Instant>,
-    told: ReasonThrottle,
 }
 
 /// The memory account of one client connection.
 pub struct Client {
     all: Arc<MemoryBudget>,
-    origin: ClientId,
+    /// The client's host and connection.
+    id: ClientId,
+    /// The user of the connection's latest authenticated request, who is charged for its memory.
+    user: AtomicUser,
     address: Address,
     free_bytes: usize,
     /// The client's total. Its lock is held until the shared total is updated too: otherwise a
@@ -173,19 +128,26 @@ impl MemoryBudget {
             max_bytes: bytes.clamp(RESERVED_BYTES, MAX_BYTES).into(),
             reserved_bytes: AtomicUsize::new(0),
             connected: Mutex::default(),
+            max_user_connections: usize::MAX.into(),
+            runtime_time: Arc::default(),
             refusals: AtomicU64::new(0),
             stalls: AtomicU64::new(0),
         }
     }
 
     /// Changes the budget to `bytes`, clamped as in [`Self::new`]. If the clients use more, evicts
-    /// connections of one host, so call it periodically.
+    /// connections of one user or host, so call it periodically.
     pub(crate) fn resize(&self, bytes: usize) {
         self.max_bytes.store(bytes.clamp(RESERVED_BYTES, MAX_BYTES), Ordering::Relaxed);
         let Usage { used, limit } = self.usage();
         if used > limit {
             self.evict(Instant::now(), used - limit);
         }
+    }
+
+    /// Closes a connection from now on if its user has more than `count` of them.
+    pub(super) fn limit_user_connections(&self, count: usize) {
+        self.max_user_connections.store(count, Ordering::Relaxed);
     }
 
     fn max_bytes(&self) -> usize {
@@ -228,19 +190,6 @@ impl MemoryBudget {
         }
     }
 
-    /// Closes the connections from `address`, except that of the current client, and counts them.
-    pub(crate) fn disconnect(&self, address: Address) -> u64 {
-        let own = ClientId::current().connection;
-        let mut closed = 0;
-        for (&number, client) in &self.lock().clients {
-            if number != own && [client.address, client.address.host()].contains(&address) {
-                client.disconnected.notify_one();
-                closed += 1;
-            }
-        }
-        closed
-    }
-
     /// Creates a client that has no connection and cannot be evicted, for callers in the same
     /// process.
     pub fn client(self: &Arc<Self>, host: Option<IpAddr>) -> Arc<Client> {
@@ -257,64 +206,20 @@ impl MemoryBudget {
         let number = connected.last_number;
         let client = Arc::new(Client {
             all: self.clone(),
-            origin: ClientId { user: None, host, connection: number },
+            id: ClientId { user: None, host, connection: number },
+            user: AtomicUser::default(),
             address,
-            free_bytes: if connected.clients.len() < MAX_FREE { FREE_BYTES } else { 0 },
+            free_bytes: if connected.len() < MAX_FREE { FREE_BYTES } else { 0 },
             reserved_bytes: 0.into(),
             evicted: Notify::new(),
             disconnected: Notify::new(),
         });
-        connected.clients.insert(number, client.clone());
+        connected.insert(client.clone());
         drop(connected);
         if client.count(CONNECTION_BYTES).1 > self.max_bytes() && client.free_bytes == 0 {
             self.evict(Instant::now(), FREED_BYTES);
         }
         Connection(client)
-    }
-
-    /// Evicts the largest connections of the host that uses the most memory, until they add up to
-    /// `wanted_bytes`. Does nothing while recently evicted connections are still closing.
-    fn evict(&self, now: Instant, wanted_bytes: usize) {
-        let mut connected = self.lock();
-        let is_recent = connected.last_told.is_some_and(|told| now - told < FREED_AFTER);
-        if is_recent && connected.leaving.iter().any(|client| client.strong_count() > 0) {
-            return;
-        }
-        connected.last_told = Some(now);
-        let mut hosts = BTreeMap::<_, usize>::new();
-        for client in connected.clients.values() {
-            *hosts.entry(client.origin.host).or_default() +=
-                client.beyond_free(0, client.reserved());
-        }
-        let Some((largest, _)) = hosts.into_iter().max_by_key(|&(_, bytes)| bytes) else { return };
-        let of_largest = connected.clients.values().filter(|client| client.origin.host == largest);
-        let mut clients: Vec<_> = of_largest
-            .map(|client| (client.beyond_free(0, client.reserved()), client.clone()))
-            .collect();
-        // Among connections of equal size, evict the newest: the older ones did not cause the
-        // overload.
-        clients.sort_unstable_by_key(|(bytes, client)| Reverse((*bytes, client.origin.connection)));
-        let mut bytes = 0;
-        connected.leaving.clear();
-        for (reserved, client) in clients {
-            if bytes >= wanted_bytes {
-                break;
-            }
-            bytes += reserved;
-            client.evicted.notify_one();
-            connected.leaving.push(Arc::downgrade(&client));
-        }
-        let connections = connected.leaving.len();
-        let host = largest.map_or_else(|| "this machine".to_owned(), |host| host.to_string());
-        if let Some(times) = connected.told.record(host.clone()) {
-            tracing::warn!(
-                %host,
-                connections,
-                bytes,
-                times,
-                "client memory limit reached; closed the largest connections"
-            );
-        }
     }
 }
 
@@ -323,19 +228,12 @@ struct Connection(Arc<Client>);
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let Client { all, origin, .. } = &*self.0;
-        all.lock().clients.remove(&origin.connection);
+        self.0.all.lock().remove(&self.0);
         self.0.release(CONNECTION_BYTES);
     }
 }
 
 impl Client {
-    /// Calls `work` with this client as the current client, to which reservations and queued
-    /// requests are attributed.
-    pub fn serve<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
-        CURRENT_CLIENT.sync_scope(self.clone(), work)
-    }
-
     /// The client's address.
     pub fn address(&self) -> Address {
         self.address
@@ -395,17 +293,14 @@ impl Client {
 pub struct Reservation {
     client: Arc<Client>,
     bytes: AtomicUsize,
+    /// The user of the request that the reservation is for.
+    user: AtomicUser,
 }
 
 impl Reservation {
     /// Creates an empty reservation for `client`.
     pub fn new(client: Arc<Client>) -> Reservation {
-        Reservation { client, bytes: AtomicUsize::new(0) }
-    }
-
-    /// Creates an empty reservation for the client that the current task serves, if there is one.
-    pub fn for_current_client() -> Option<Reservation> {
-        CURRENT_CLIENT.try_with(|client| Reservation::new(client.clone())).ok()
+        Reservation { client, bytes: AtomicUsize::new(0), user: AtomicUser::default() }
     }
 
     /// Creates the reservation for a new request, which covers its fixed overhead and its headers.

@@ -1,242 +1,292 @@
 //! Decides the order in which waiting requests are admitted, by start-time fair queueing (Goyal et
-//! al., 1996) on three levels: among tenants, among the hosts of each tenant, and among the
-//! connections of each host. A tenant is a user, or else a host. A client that has used little
-//! capacity is admitted next, no matter how much other clients have queued.
+//! al., 1996) on three levels: among [tenants](Tenant), among the hosts of each tenant, and among
+//! the connections of each host. A client that has used little capacity is admitted next, no matter
+//! how much other clients have queued.
+//!
+//! Past usage counts only while requests wait: an empty scheduler forgets it.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use tokio::time::Instant;
 
+use super::client_id::{ClientId, Shares, Tenant};
 use super::load_shedding::Backlog;
-use super::memory_budget::ClientId;
 
-/// Number of hosts or connections that a `VirtualClock` may track before it starts to forget the
-/// idle ones.
+/// Number of flows that a `VirtualClock` may track before it starts to forget the idle ones.
 const FEW_FLOWS: usize = 1024;
 
-/// A fair queue of waiting requests, each of which carries a `T`.
-pub(super) struct Scheduler<T> {
-    /// The burst allowance of a host or connection: the total request cost that it may use beyond
-    /// its fair share without losing priority. A client with cheap requests is thus not delayed by
-    /// its own earlier requests.
+/// A fair queue of waiting requests, each of which carries a `T`. All operations take logarithmic
+/// time.
+pub(crate) struct Scheduler<T> {
+    /// The burst allowance of a flow: the total request cost that it may use beyond its fair share
+    /// without losing priority. A client with cheap requests is thus not delayed by its own earlier
+    /// requests.
     credit: u64,
     last_number: u64,
     len: usize,
-    /// The state of fair queueing among the tenants.
-    clock: VirtualClock<Source>,
-    /// For each user, the state of fair queueing among that user's hosts.
-    users: BTreeMap<u64, VirtualClock<Option<IpAddr>>>,
-    hosts: BTreeMap<Source, Host<T>>,
+    order: Level<Tenant>,
+    tenants: BTreeMap<Tenant, TenantQueue<T>>,
 }
 
-/// The clients of one host that have the same user, or none.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Source {
-    user: Option<u64>,
-    host: Option<IpAddr>,
+/// The queues of one tenant that has waiting requests, or had some recently.
+struct TenantQueue<T> {
+    len: usize,
+    order: Level<Option<IpAddr>>,
+    hosts: BTreeMap<Option<IpAddr>, HostQueue<T>>,
 }
 
-impl Source {
-    pub(super) fn of(client: ClientId) -> Source {
-        Source { user: client.user, host: client.host }
-    }
-
-    /// Returns the tenant: the user on any host, or this host if there is no user.
-    fn tenant(self) -> Source {
-        Source { host: self.host.filter(|_| self.user.is_none()), ..self }
-    }
-}
-
-/// The queue of one host that has waiting requests, or had some recently.
-struct Host<T> {
+/// The queue of one host of a tenant.
+struct HostQueue<T> {
     /// The fair queueing state that orders requests among this host's connections.
     clock: VirtualClock<u64>,
     waiting: BTreeMap<Position, T>,
+    /// The waiting requests that are not late.
     backlog: Backlog,
 }
 
-/// The sort key of a waiting request among those of the same host: by its virtual start time in
-/// fair queueing, then by cost, then by arrival.
+/// The sort key of a waiting request among those of the same host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
+    /// The deadline of a [late](Scheduler::push_late) request.
+    late: Option<Reverse<Instant>>,
+    rank: Rank,
+    connection: u64,
+}
+
+/// The sort key of a flow's next request.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// The virtual start time.
     start: u64,
     cost: usize,
+    /// The flow's last virtual finish time, so that the flow that has been idle longest wins a tie.
+    finish: u64,
+    /// The order of arrival.
     number: u64,
-    connection: u64,
 }
 
 /// A handle that identifies a waiting request.
 #[derive(Clone, Copy)]
-pub(super) struct Ticket {
-    source: Source,
+pub(crate) struct Ticket {
+    client: ClientId,
     position: Position,
 }
 
 impl Ticket {
-    pub(super) fn client(self) -> ClientId {
-        ClientId {
-            user: self.source.user,
-            host: self.source.host,
-            connection: self.position.connection,
-        }
+    pub(crate) fn client(self) -> ClientId {
+        self.client
     }
 
     pub(super) fn cost(self) -> usize {
-        self.position.cost
-    }
-}
-
-/// The amount of a resource that is in use by all clients, by one client's host, and by that client
-/// itself.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Shares {
-    pub(super) all: usize,
-    pub(super) of_host: usize,
-    pub(super) own: usize,
-}
-
-impl Shares {
-    /// Whether the client may take one more unit of a resource that has `limit` units. This is
-    /// allowed while its host's usage plus its own usage is less than the number of free units.
-    ///
-    /// The client's own usage thus counts twice, so that one connection cannot take its host's
-    /// whole share.
-    pub(super) fn allow_more(self, limit: usize) -> bool {
-        self.of_host + self.own < limit.saturating_sub(self.all)
+        self.position.rank.cost
     }
 }
 
 impl<T> Scheduler<T> {
-    pub(super) fn new(credit: u64) -> Scheduler<T> {
-        Scheduler {
-            credit,
-            last_number: 0,
-            len: 0,
-            clock: VirtualClock::new(),
-            users: BTreeMap::new(),
-            hosts: BTreeMap::new(),
-        }
+    pub(crate) fn new(credit: u64) -> Scheduler<T> {
+        Scheduler { credit, last_number: 0, len: 0, order: Level::new(), tenants: BTreeMap::new() }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// Counts the waiting requests of all clients, of `client`'s host and of `client` itself. The
-    /// last number is the total cost of the client's requests, which equals their count only if
-    /// each costs 1.
+    /// Counts the waiting requests at each level of `client`. For its connection, the result is
+    /// their total cost, which equals their count only if each costs 1.
     pub(super) fn shares(&self, client: ClientId) -> Shares {
-        let count = |host: &Host<T>| (host.waiting.len(), host.backlog.cost_of(client.connection));
-        let (of_host, own) = self.hosts.get(&Source::of(client)).map_or((0, 0), count);
-        Shares { all: self.len, of_host, own }
+        let tenant = self.tenants.get(&client.tenant());
+        let host = tenant.and_then(|tenant| tenant.hosts.get(&client.host));
+        Shares {
+            all: self.len,
+            of_tenant: tenant.map_or(0, |tenant| tenant.len),
+            of_host: host.map_or(0, |host| host.waiting.len()),
+            own: host.map_or(0, |host| host.backlog.cost_of(client.connection)),
+        }
     }
 
     pub(super) fn backlog(&self, client: ClientId) -> Option<&Backlog> {
-        self.hosts.get(&Source::of(client)).map(|host| &host.backlog)
+        Some(&self.tenants.get(&client.tenant())?.hosts.get(&client.host)?.backlog)
     }
 
-    /// Queues a request and returns its ticket, or returns `None` if the request is shed.
-    pub(super) fn push(
+    /// Whether load shedding rejects a request that arrives `now`.
+    pub(super) fn sheds(&mut self, now: Instant, client: ClientId, cost: usize) -> bool {
+        let tenant = self.tenants.get_mut(&client.tenant());
+        let host = tenant.and_then(|tenant| tenant.hosts.get_mut(&client.host));
+        host.is_some_and(|host| host.backlog.sheds(now, client.connection, cost))
+    }
+
+    /// Queues a request.
+    pub(crate) fn push(&mut self, now: Instant, client: ClientId, cost: usize, item: T) -> Ticket {
+        self.host_mut(client).backlog.add(now, client.connection, cost);
+        self.insert(client, None, cost, item)
+    }
+
+    /// Queues a request that will probably miss its `deadline` behind all other requests of its
+    /// host, and behind the late ones with more time. It keeps its host's share.
+    pub(super) fn push_late(
         &mut self,
-        now: Instant,
+        deadline: Instant,
         client: ClientId,
         cost: usize,
         item: T,
-    ) -> Option<Ticket> {
-        let new = || Host {
-            clock: VirtualClock::new(),
-            waiting: BTreeMap::new(),
-            backlog: Backlog::default(),
-        };
-        let host = self.hosts.entry(Source::of(client)).or_insert_with(new);
-        let connection = client.connection;
-        if !host.backlog.admit(now, connection, cost) {
-            return None;
-        }
+    ) -> Ticket {
+        self.insert(client, Some(Reverse(deadline)), cost, item)
+    }
+
+    fn insert(
+        &mut self,
+        client: ClientId,
+        late: Option<Reverse<Instant>>,
+        cost: usize,
+        item: T,
+    ) -> Ticket {
         self.last_number += 1;
         self.len += 1;
-        let start = host.clock.start_of(&connection, self.credit);
-        let position = Position { start, cost, number: self.last_number, connection };
-        host.clock.charge(connection, cost);
+        let Scheduler { credit, last_number, .. } = *self;
+        let connection = client.connection;
+        let host = self.host_mut(client);
+        let rank = host.clock.rank(&connection, credit, cost, last_number);
+        let position = Position { late, rank, connection };
+        if late.is_none() {
+            host.clock.charge(connection, cost);
+        }
         host.waiting.insert(position, item);
-        Some(Ticket { source: Source::of(client), position })
+        self.tenant_mut(client).len += 1;
+        self.reorder(client);
+        Ticket { client, position }
     }
 
     /// Returns the request to admit next, considering only the clients for which `is_eligible` is
     /// true.
-    pub(super) fn peek(&self, is_eligible: impl Fn(ClientId) -> bool) -> Option<Ticket> {
-        let firsts = self.hosts.iter().filter_map(|(&source, it)| {
-            it.waiting
-                .keys()
-                .map(|&position| Ticket { source, position })
-                .find(|it| is_eligible(it.client()))
-        });
-        // The hosts of a tenant are adjacent. Each tenant competes with its own next request.
-        let mut firsts = firsts.peekable();
-        let of_tenants = std::iter::from_fn(|| {
-            let tenant = firsts.peek()?.source.tenant();
-            let clock = tenant.user.and_then(|user| self.users.get(&user));
-            std::iter::from_fn(|| firsts.next_if(|it| it.source.tenant() == tenant)).min_by_key(
-                |it| {
-                    (
-                        clock.map(|clock| clock.start_of(&it.source.host, self.credit)),
-                        it.cost(),
-                        it.position.number,
-                    )
-                },
-            )
-        });
-        of_tenants.min_by_key(|it| {
-            (self.clock.start_of(&it.source.tenant(), self.credit), it.cost(), it.position.number)
+    pub(crate) fn peek(&self, is_eligible: impl Fn(ClientId) -> bool) -> Option<Ticket> {
+        self.order.flows().find_map(|tenant| {
+            let user = if let Tenant::User(user) = tenant { Some(user) } else { None };
+            let queue = &self.tenants[&tenant];
+            queue.order.flows().find_map(|host| {
+                let tickets = queue.hosts[&host].waiting.keys().map(|&position| Ticket {
+                    client: ClientId { user, host, connection: position.connection },
+                    position,
+                });
+                tickets.into_iter().find(|ticket| is_eligible(ticket.client))
+            })
         })
     }
 
     /// Removes the request that [`Scheduler::peek`] has returned, charges its cost to its host and
     /// its tenant, and returns its item.
-    pub(super) fn pop(&mut self, now: Instant, Ticket { source, position }: Ticket) -> T {
-        let host = self.hosts.get_mut(&source).expect("it is the next");
+    pub(crate) fn pop(&mut self, now: Instant, Ticket { client, position }: Ticket) -> T {
+        let credit = self.credit;
+        let cost = position.rank.cost;
+        let host = self.host_mut(client);
         let item = host.waiting.remove(&position).expect("it is the next");
-        host.clock.advance(position.start);
-        host.backlog.begin(now, position.connection, position.cost);
-        let mut has_forgotten = self.clock.serve(source.tenant(), position.cost, self.credit);
-        if let Some(user) = source.user {
-            let clock = self.users.entry(user).or_insert_with(VirtualClock::new);
-            has_forgotten |= clock.serve(source.host, position.cost, self.credit);
+        if position.late.is_none() {
+            host.clock.advance(position.rank.start);
+            host.backlog.begin(now, position.connection, cost);
         }
+        let TenantQueue { order, hosts, .. } = self.tenant_mut(client);
+        if order.clock.serve(client.host, cost, credit) {
+            hosts.retain(|host, it| !it.waiting.is_empty() || order.clock.knows(host));
+        }
+        let has_forgotten = self.order.clock.serve(client.tenant(), cost, credit);
+        self.on_left(client);
         if has_forgotten {
-            let is_tenant = |source: &Source| self.clock.finishes.contains_key(source);
-            self.hosts.retain(|source, it| !it.waiting.is_empty() || is_tenant(source));
-            self.users.retain(|&user, _| is_tenant(&Source { user: Some(user), host: None }));
+            self.tenants.retain(|tenant, it| it.len > 0 || self.order.clock.knows(tenant));
         }
-        self.on_left();
         item
     }
 
     /// Removes a cancelled request if it is still waiting, and refunds its cost to its connection.
-    pub(super) fn remove(&mut self, Ticket { source, position }: Ticket) {
-        if let Some(host) = self.hosts.get_mut(&source)
+    pub(super) fn remove(&mut self, Ticket { client, position }: Ticket) {
+        if let Some(tenant) = self.tenants.get_mut(&client.tenant())
+            && let Some(host) = tenant.hosts.get_mut(&client.host)
             && host.waiting.remove(&position).is_some()
         {
-            host.backlog.remove(position.connection, position.cost);
-            host.clock.refund(&position.connection, position.cost);
-            self.on_left();
+            if position.late.is_none() {
+                host.backlog.remove(position.connection, position.rank.cost);
+                host.clock.refund(&position.connection, position.rank.cost);
+            }
+            self.on_left(client);
         }
     }
 
-    fn on_left(&mut self) {
+    /// Charges `cost` that an admitted request has used beyond its estimate.
+    pub(crate) fn settle(&mut self, client: ClientId, cost: usize) {
+        if self.len > 0 {
+            self.host_mut(client).clock.charge(client.connection, cost);
+            self.tenant_mut(client).order.clock.charge(client.host, cost);
+            self.order.clock.charge(client.tenant(), cost);
+            self.reorder(client);
+        }
+    }
+
+    fn tenant_mut(&mut self, client: ClientId) -> &mut TenantQueue<T> {
+        let new = || TenantQueue { len: 0, order: Level::new(), hosts: BTreeMap::new() };
+        self.tenants.entry(client.tenant()).or_insert_with(new)
+    }
+
+    fn host_mut(&mut self, client: ClientId) -> &mut HostQueue<T> {
+        self.tenant_mut(client).hosts.entry(client.host).or_insert_with(|| HostQueue {
+            clock: VirtualClock::new(),
+            waiting: BTreeMap::new(),
+            backlog: Backlog::default(),
+        })
+    }
+
+    /// Moves the client's host and tenant to the places that their next requests deserve.
+    fn reorder(&mut self, client: ClientId) {
+        let credit = self.credit;
+        let TenantQueue { order, hosts, .. } = self.tenant_mut(client);
+        let next = hosts.get(&client.host).and_then(|host| host.waiting.keys().next());
+        order.set_next(client.host, next.map(|position| position.rank), credit);
+        let next = order.ranked.first().map(|&(rank, _)| rank);
+        self.order.set_next(client.tenant(), next, credit);
+    }
+
+    fn on_left(&mut self, client: ClientId) {
         self.len -= 1;
         if self.len == 0 {
-            self.hosts = BTreeMap::new();
-            self.users = BTreeMap::new();
-            self.clock = VirtualClock::new();
+            self.tenants.clear();
+            self.order = Level::new();
+        } else {
+            self.tenant_mut(client).len -= 1;
+            self.reorder(client);
         }
     }
 }
 
-/// The state of start-time fair queueing among flows (hosts or connections): the current virtual
-/// time, and the virtual finish time of each flow. Virtual time is measured in units of request
-/// cost.
+/// The order of the flows (tenants, or one tenant's hosts) that have waiting requests.
+struct Level<K> {
+    clock: VirtualClock<K>,
+    ranks: BTreeMap<K, Rank>,
+    ranked: BTreeSet<(Rank, K)>,
+}
+
+impl<K: Copy + Ord> Level<K> {
+    fn new() -> Self {
+        Level { clock: VirtualClock::new(), ranks: BTreeMap::new(), ranked: BTreeSet::new() }
+    }
+
+    fn flows(&self) -> impl Iterator<Item = K> {
+        self.ranked.iter().map(|&(_, flow)| flow)
+    }
+
+    /// Ranks `flow` by its `next` request, which has that rank on the level below.
+    fn set_next(&mut self, flow: K, next: Option<Rank>, credit: u64) {
+        if let Some(old) = self.ranks.remove(&flow) {
+            self.ranked.remove(&(old, flow));
+        }
+        if let Some(Rank { cost, number, .. }) = next {
+            let rank = self.clock.rank(&flow, credit, cost, number);
+            self.ranks.insert(flow, rank);
+            self.ranked.insert((rank, flow));
+        }
+    }
+}
+
+/// The state of start-time fair queueing among flows: the current virtual time, and the virtual
+/// finish time of each flow. Virtual time is measured in units of request cost.
 struct VirtualClock<K> {
     /// The current virtual time, which is the latest start time of an admitted request.
     now: u64,
@@ -249,18 +299,20 @@ impl<K: Ord> VirtualClock<K> {
         VirtualClock { now: 0, finishes: BTreeMap::new(), max_flows: FEW_FLOWS }
     }
 
-    /// Returns the virtual start time, in fair queueing, of the next request of `flow` (a host or
-    /// connection). This is the flow's last finish time minus the burst allowance `credit`, but no
-    /// earlier than the current virtual time.
-    fn start_of(&self, flow: &K, credit: u64) -> u64 {
-        self.finishes
-            .get(flow)
-            .map_or(self.now, |finish| finish.saturating_sub(credit).max(self.now))
+    fn knows(&self, flow: &K) -> bool {
+        self.finishes.contains_key(flow)
+    }
+
+    /// Returns the rank of the next request of `flow`. It starts at the flow's last finish time
+    /// minus the burst allowance `credit`, but no earlier than the current virtual time.
+    fn rank(&self, flow: &K, credit: u64, cost: usize, number: u64) -> Rank {
+        let finish = self.finishes.get(flow).copied().unwrap_or(0);
+        Rank { start: finish.saturating_sub(credit).max(self.now), cost, finish, number }
     }
 
     /// Charges an admitted request to `flow`, and [advances](Self::advance) to its start.
     fn serve(&mut self, flow: K, cost: usize, credit: u64) -> bool {
-        let start = self.start_of(&flow, credit);
+        let start = self.rank(&flow, credit, cost, 0).start;
         self.charge(flow, cost);
         self.advance(start)
     }
@@ -276,8 +328,8 @@ impl<K: Ord> VirtualClock<K> {
         }
     }
 
-    /// Advances the virtual time to `start`. If more than `max_flows` hosts or connections are
-    /// tracked, also forgets those whose finish time has passed, and returns true.
+    /// Advances the virtual time to `start`. If more than `max_flows` flows are tracked, also
+    /// forgets those whose finish time has passed, and returns true.
     fn advance(&mut self, start: u64) -> bool {
         self.now = self.now.max(start);
         let are_many = self.finishes.len() > self.max_flows;
@@ -292,22 +344,40 @@ impl<K: Ord> VirtualClock<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admission::client_id::UserId;
+
+    /// Queues 100 requests for each client, given as a user and a host.
+    fn backlogged(clients: &[(&str, u8)]) -> Scheduler<usize> {
+        let mut scheduler = Scheduler::new(0);
+        for (number, &(user, host)) in clients.iter().enumerate() {
+            let host = Some([10, 0, 0, host].into());
+            let client = ClientId { user: Some(UserId::of(user)), host, connection: number as u64 };
+            (0..100).for_each(|_| _ = scheduler.push(Instant::now(), client, 1, number));
+        }
+        scheduler
+    }
 
     #[test]
     fn users_get_equal_shares_and_divide_them_among_their_hosts() {
-        let mut scheduler = Scheduler::new(0);
-        let now = Instant::now();
-        let clients = [(1, 1), (1, 2), (1, 3), (2, 1)];
-        for (number, (user, host)) in clients.into_iter().enumerate() {
-            let host = Some([10, 0, 0, host].into());
-            let client = ClientId { user: Some(user), host, connection: number as u64 };
-            (0..100).for_each(|_| _ = scheduler.push(now, client, 1, number));
-        }
+        let mut scheduler = backlogged(&[("a", 1), ("a", 2), ("a", 3), ("b", 1)]);
         let mut admitted = [0; 4];
         for _ in 0..60 {
             let next = scheduler.peek(|_| true).expect("requests wait");
-            admitted[scheduler.pop(now, next)] += 1;
+            admitted[scheduler.pop(Instant::now(), next)] += 1;
         }
         assert_eq!(admitted, [10, 10, 10, 30]);
+    }
+
+    #[test]
+    fn a_user_whose_requests_exceed_their_estimates_gets_fewer_of_them() {
+        let mut scheduler = backlogged(&[("a", 1), ("b", 1)]);
+        let mut admitted = [0; 2];
+        for _ in 0..55 {
+            let next = scheduler.peek(|_| true).expect("requests wait");
+            let number = scheduler.pop(Instant::now(), next);
+            scheduler.settle(next.client(), [9, 0][number]);
+            admitted[number] += 1;
+        }
+        assert_eq!(admitted, [5, 50]);
     }
 }

@@ -3,27 +3,30 @@
 //! Writes are executed in the order of the leader's log, and the leader accepts only a limited
 //! number of uncommitted bytes. A client with many large writes could take all of that capacity. So
 //! each member keeps only a small amount in flight, and the remaining writes wait in a queue that
-//! is fair by bytes. On slow links, the `write_window` lowers that amount further.
+//! is fair by their [`Cost`]. That also bounds the work that waits to be applied. On slow links,
+//! the `write_window` lowers the amount further.
 
 use std::time::Duration;
 
-use tenure_store::{Command, KeyCommand, RequestOp, TxnRequest};
-use tokio::time::Instant;
+use tenure_store::{Cost, Work};
+use tokio::time::{Instant, sleep};
 
+use super::contention::HEAVY_BYTES;
 use super::fair_queue::{FairQueue, Permit, Policy};
 use super::memory_budget::Usage;
+use super::write_rates::Bill;
+use super::write_window::WriteWindow;
 use crate::error::{Error, Limit};
 
-/// Limit on the writes that one member has in flight, as the sum of their `cost` in bytes. A single
-/// write may exceed it. Eight members at this limit together stay below the leader's limit on
-/// uncommitted entries.
+/// Limit on the writes that one member has in flight, as the sum of their [`permit_bytes`]. The
+/// reserve and one heavy write come on top. Seven members at this limit together stay within the
+/// leader's limit on uncommitted entries.
 pub(super) const MAX_BYTES: usize = 15 << 19;
 /// The fixed number of bytes that admission control charges for each write, in addition to its
-/// size.
+/// cost.
 const WRITE_BYTES: usize = 1 << 10;
-/// The number of bytes that admission control charges for each key range that a write compares or
-/// deletes. A range may have many keys, and no other write is applied while it is processed.
-const RANGE_BYTES: usize = 64 << 10;
+/// The amount by which the cost of a write may exceed its estimate without any consequence.
+pub(crate) const SMALL_BYTES: u64 = 4 << 10;
 /// Maximum time that a write waits for admission. It is then rejected, and is certainly not
 /// executed.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
@@ -34,6 +37,9 @@ const LARGE_BYTES: usize = 256 << 10;
 pub(super) const POLICY: Policy = Policy {
     limit: Limit::Writes,
     capacity: MAX_BYTES,
+    reserve: 512 << 10,
+    allowance: 64 << 10,
+    sheds_load: true,
     // Load shedding bounds the queue.
     max_waiting: usize::MAX,
     max_wait: MAX_WAIT,
@@ -41,81 +47,89 @@ pub(super) const POLICY: Policy = Policy {
     is_long_lived: false,
 };
 
-/// Returns the number of bytes that admission control charges for a command: its size on the wire
-/// (`size_bytes`), a fixed overhead, and a surcharge for the key ranges that it compares or
-/// deletes.
-pub(crate) fn cost(command: &Command, size_bytes: usize) -> usize {
-    let ranges = match command {
-        Command::Keys(KeyCommand::Txn(txn)) => ranges(txn),
-        Command::Keys(KeyCommand::DeleteRange(delete)) => usize::from(!delete.range_end.is_empty()),
-        _ => 0,
-    };
-    WRITE_BYTES + size_bytes + (ranges * RANGE_BYTES).min(MAX_BYTES / 2)
-}
-
-/// Counts the key ranges that a transaction compares or deletes. Ranges that it reads do not count,
-/// because they are read later and delay no other write.
-fn ranges(txn: &TxnRequest) -> usize {
-    let compared = txn.compare.iter().filter(|compare| !compare.range_end.is_empty()).count();
-    let in_operation = |operation: &RequestOp| match operation {
-        RequestOp::DeleteRange(delete) => usize::from(!delete.range_end.is_empty()),
-        RequestOp::Txn(txn) => ranges(txn),
-        RequestOp::Range(_) | RequestOp::Put(_) | RequestOp::Unset => 0,
-    };
-    compared + txn.success.iter().chain(&txn.failure).map(in_operation).sum::<usize>()
+/// Returns the share of the capacity that a write takes while it is in flight.
+pub(crate) fn permit_bytes(cost: &Cost) -> usize {
+    WRITE_BYTES + cost.bytes().max(cost.margin_bytes()) as usize
 }
 
 /// The fair queue that admits the writes of all clients. Clones share the same queue.
 #[derive(Clone)]
-pub struct WriteAdmission(pub(crate) FairQueue);
+pub struct WriteAdmission {
+    pub(crate) queue: FairQueue,
+    /// The queue of the heavy writes, of which one at a time is in flight besides the others.
+    heavy: FairQueue,
+}
 
 impl WriteAdmission {
     pub(crate) fn new() -> WriteAdmission {
-        WriteAdmission(FairQueue::new(POLICY))
+        let heavy = FairQueue::new(Policy { capacity: 1, reserve: 0, ..POLICY });
+        WriteAdmission { queue: FairQueue::new(POLICY), heavy }
     }
 
     /// The bytes that admission control has charged for the writes in flight, and the limit on
     /// them.
     pub fn usage(&self) -> Usage {
-        self.0.usage()
+        let Usage { used, limit } = self.queue.usage();
+        Usage { used: used + self.heavy.usage().used, limit }
     }
 
     /// Rejects a large request that is still arriving with [`Error::Overloaded`] if a write of its
     /// size would be shed now.
     ///
     /// Under overload, receiving every request in full would use all CPU time, and a rejection
-    /// would then take seconds (ADR 28).
+    /// would then take seconds.
     ///
     /// After its first chunk, the request is rejected only if other writes of its connection are
     /// waiting. Otherwise every slow upload from an overloaded host would fail, because that host
     /// is over its limit at some point during the upload.
     pub fn check_arriving(&self, size_bytes: usize, is_first_chunk: bool) -> Result<(), Error> {
-        let is_shed = size_bytes >= LARGE_BYTES && self.0.would_shed(size_bytes, !is_first_chunk);
-        if is_shed { Err(self.0.refuse()) } else { Ok(()) }
+        let is_shed =
+            size_bytes >= LARGE_BYTES && self.queue.would_shed(size_bytes, !is_first_chunk);
+        if is_shed { Err(self.queue.refuse()) } else { Ok(()) }
     }
 
-    /// Waits until a write with this [`cost`] may be proposed. `latency` returns the time that a
-    /// write takes from then on.
-    pub(crate) async fn admit(
-        &self,
-        cost: usize,
-        latency: impl Fn() -> Duration,
-    ) -> Result<Permit, Error> {
-        match self.0.try_acquire(cost) {
+    /// Waits until a write with these [`permit_bytes`] may be proposed.
+    pub(crate) async fn admit(&self, cost: usize, window: &WriteWindow) -> Result<Permit, Error> {
+        // The waits are boxed, to keep the future small for the usual write.
+        if cost > HEAVY_BYTES {
+            return Box::pin(self.wait_as_heavy(cost, window)).await;
+        }
+        match self.queue.try_acquire(cost) {
             Some(permit) => Ok(permit),
-            // Boxed, to keep the future small for the usual write that does not wait.
-            None => Box::pin(self.wait(cost, latency)).await,
+            None => Box::pin(self.wait(cost, || window.latency())).await,
+        }
+    }
+
+    /// Waits until the previous heavy write has completed, and for the pause after it.
+    async fn wait_as_heavy(&self, cost: usize, window: &WriteWindow) -> Result<Permit, Error> {
+        let permit = self.heavy.acquire(cost).await.map_err(|_| self.queue.refuse())?;
+        let pause = window.contention.pause(Instant::now());
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        Ok(permit)
+    }
+
+    /// Settles the current client's charges for a write whose `work` has been counted.
+    pub(crate) fn settle(&self, estimate: Cost, bill: Option<Box<Bill>>, work: Work) {
+        let cost = estimate.settled(work);
+        let excess = cost.bytes().saturating_sub(estimate.bytes());
+        if excess > SMALL_BYTES {
+            self.queue.settle(excess as usize);
+        }
+        if let Some(mut bill) = bill {
+            bill.settle(cost);
         }
     }
 
     /// Under a lasting overload, the oldest write is always one whose client is about to give up,
-    /// and so none would succeed in time. Such a write therefore yields to all that have more time.
-    /// It is not rejected, because the queue may be due to a stall that has just ended.
+    /// and so none would succeed in time. Such a write therefore yields to those of its host that
+    /// have more time. It is not rejected, because the queue may be due to a stall that has ended.
     async fn wait(&self, cost: usize, latency: impl Fn() -> Duration) -> Result<Permit, Error> {
-        let permit = self.0.acquire(cost).await?;
+        let permit = self.queue.acquire(cost).await?;
         let response_at = Instant::now() + latency() * 3 / 2;
         match DEADLINE.try_with(|&deadline| deadline) {
-            Ok(deadline) if deadline < response_at => self.0.defer(permit, deadline).await,
+            Ok(deadline) if deadline < response_at => self.queue.defer(permit, deadline).await,
             Ok(_) | Err(_) => Ok(permit),
         }
     }
@@ -133,23 +147,21 @@ pub fn with_deadline<F: Future>(deadline: Instant, call: F) -> impl Future<Outpu
 
 #[cfg(test)]
 mod tests {
-    use tenure_store::{Compare, Operand, PutRequest, Relation};
-
     use super::*;
 
     /// Returns the order in which waiting writes are admitted, given their timeouts in seconds. A
     /// write in flight takes ten seconds.
     async fn order_of_admission(timeouts: [u64; 3]) -> Vec<u64> {
         let admission = WriteAdmission::new();
-        admission.0.set_window(1);
-        let blocker = admission.admit(1, Duration::default).await.unwrap();
+        admission.queue.set_window(1);
+        let blocker = admission.wait(1, Duration::default).await.unwrap();
         let (sender, mut admitted) = tokio::sync::mpsc::unbounded_channel();
         for timeout in timeouts {
             let admission = admission.clone();
             let sender = sender.clone();
             let deadline = Instant::now() + Duration::from_secs(timeout);
             tokio::spawn(with_deadline(deadline, async move {
-                let _permit = admission.admit(1, || Duration::from_secs(10)).await.unwrap();
+                let _permit = admission.wait(1, || Duration::from_secs(10)).await.unwrap();
                 sender.send(timeout).unwrap();
             }));
             tokio::task::yield_now().await;
@@ -167,23 +179,5 @@ mod tests {
         assert_eq!(order_of_admission([20, 40, 30]).await, [20, 40, 30]);
         assert_eq!(order_of_admission([10, 40, 30]).await, [40, 30, 10]);
         assert_eq!(order_of_admission([8, 10, 9]).await, [10, 9, 8]);
-    }
-
-    #[test]
-    fn range_comparisons_add_to_the_cost_of_a_transaction() {
-        let range = Compare {
-            key: "a".into(),
-            range_end: "b".into(),
-            relation: Relation::Equal,
-            operand: Operand::Version(1),
-        };
-        let inner = TxnRequest { compare: vec![range.clone(); 10], ..TxnRequest::default() };
-        let txn = TxnRequest {
-            compare: vec![range; 10],
-            failure: vec![RequestOp::Txn(inner)],
-            ..TxnRequest::default()
-        };
-        assert_eq!(cost(&txn.into(), 100), WRITE_BYTES + 100 + 20 * RANGE_BYTES);
-        assert_eq!(cost(&PutRequest::default().into(), 100), WRITE_BYTES + 100);
     }
 }

@@ -1,135 +1,162 @@
-//! Enforces the write rates that root has set for users (ADR 66).
+//! Enforces the write rates that root has set for users, and the rates at which the history of a
+//! prefix with a quota may grow.
 //!
-//! Each write takes a share of a second, as in the generic cell rate algorithm. A write above the
-//! rate is delayed, which slows a client down without an error. It is rejected only if so many are
-//! waiting that the delay would be long.
+//! Each write takes a share of a second, as in the generic cell rate algorithm. The share follows
+//! from the write's estimated [`Cost`], and is corrected when its work has been counted. Writes
+//! above the rate wait in a fair queue, which slows a client down without an error. A write is
+//! rejected only if so many are waiting that the delay would be long.
+
+mod account;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use tenure_store::znodes::{TreeCommand, Write};
-use tenure_store::{Command, QuotaLimits};
-use tokio::time::{Duration, Instant};
+use tenure_store::{Command, Cost, QuotaLimits, Quotas};
+use tokio::sync::Notify;
 
-use crate::activity::{Origin, current_origin};
-use crate::error::Limit;
+use self::account::{Account, Amount};
+use crate::error::{Error, Limit};
 
-/// The time for which a user can save up its rate. Other users' writes wait behind such a burst.
-const BURST: Duration = Duration::from_millis(100);
-/// The maximum delay of a write of etcd's API.
-const MAX_DELAY: Duration = Duration::from_secs(1);
+/// The largest charge of a delete or an administrative call that counts as small, in bytes.
+const SMALL_BYTES: u64 = 4 << 10;
+/// Number of users' accounts from which the idle ones are dropped.
+const FEW_ACCOUNTS: usize = 1024;
 
-/// The write rates of all users at this member.
+/// The client whose rate a write uses.
+#[derive(Clone, Copy)]
+pub struct Payer<'a> {
+    /// The name under which root has set the rate.
+    pub name: &'a str,
+    /// A hash of the client's secret if any client can claim `name`, and otherwise 0. Clients with
+    /// different secrets do not share a rate, so an impostor cannot use up the real user's.
+    pub secret: u64,
+}
+
+/// The write rates of all users and prefixes at this member.
 #[derive(Default)]
 pub(crate) struct WriteRates {
-    /// Whether there are any buckets. Otherwise no write takes the lock.
+    /// Whether there are any rates or quotas. Otherwise no write takes the lock.
     is_used: AtomicBool,
-    buckets: Mutex<BTreeMap<String, Bucket>>,
+    table: Mutex<Table>,
+    /// The signal that the rates or quotas have changed.
+    pub(crate) changed: Notify,
     refusals: AtomicU64,
 }
 
-/// The treatment of a write.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Throttle {
-    pub(crate) delay: Duration,
-    /// Whether the write is refused after the delay. Without the delay, a client that retries at
-    /// once would load the member more than it does without a rate.
-    pub(crate) is_refused: bool,
+#[derive(Default)]
+struct Table {
+    users: BTreeMap<String, User>,
+    /// The accounts for the history of the prefixes that have a quota.
+    prefixes: BTreeMap<Bytes, Arc<Account>>,
 }
 
-struct Bucket {
+struct User {
     limits: QuotaLimits,
-    /// The time until which the admitted writes have used up the rate.
-    used_until: Instant,
+    /// The user's accounts, by [`Payer::secret`].
+    accounts: BTreeMap<u64, Arc<Account>>,
+    max_accounts: usize,
 }
 
-impl Bucket {
-    /// Returns the delay of some writes; `None` if it would exceed `max`.
-    fn reserve(
-        &mut self,
-        now: Instant,
-        writes: usize,
-        bytes: usize,
-        max: Duration,
-    ) -> Option<Duration> {
-        let delay = self.used_until.saturating_duration_since(now + BURST);
-        let share = |amount: usize, rate: Option<u64>| {
-            rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(amount as f64 / rate as f64))
-        };
-        (delay <= max).then(|| {
-            let cost = share(writes, self.limits.count).max(share(bytes, self.limits.bytes));
-            self.used_until = self.used_until.max(now) + cost;
-            delay
-        })
+impl User {
+    fn account(&mut self, secret: u64) -> Arc<Account> {
+        if self.accounts.len() > self.max_accounts {
+            self.accounts.retain(|_, it| Arc::strong_count(it) > 1 || it.has_debt());
+            self.max_accounts = FEW_ACCOUNTS.max(2 * self.accounts.len());
+        }
+        self.accounts.entry(secret).or_insert_with(|| Account::new(self.limits)).clone()
     }
 }
 
 impl WriteRates {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Bucket>> {
-        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces all rates. A user whose rate has changed starts afresh.
-    pub(crate) fn set<'a>(&self, rates: impl Iterator<Item = (&'a String, &'a QuotaLimits)>) {
-        let mut buckets = self.lock();
-        let mut old = std::mem::take(&mut *buckets);
-        for (user, &limits) in rates {
-            let kept = old.remove(user).filter(|bucket| bucket.limits == limits);
-            buckets.insert(
-                user.clone(),
-                kept.unwrap_or(Bucket { limits, used_until: Instant::now() }),
-            );
+    /// Adopts the rates and prefixes of `quotas`. A user whose rate has changed starts afresh.
+    pub(crate) fn set(&self, quotas: &Quotas) {
+        let mut table = self.lock();
+        let mut old = std::mem::take(&mut *table);
+        for (name, &limits) in quotas.rates() {
+            let new = || User { limits, accounts: BTreeMap::new(), max_accounts: FEW_ACCOUNTS };
+            let mut user = old.users.remove(name).unwrap_or_else(new);
+            if std::mem::replace(&mut user.limits, limits) != limits {
+                user.accounts.values().for_each(|account| account.restart(limits));
+            }
+            table.users.insert(name.clone(), user);
         }
-        self.is_used.store(!buckets.is_empty(), Relaxed);
-    }
-
-    /// Returns the rate of the client's first name that has one.
-    pub(crate) fn of(&self, origin: &Origin) -> Option<QuotaLimits> {
-        let buckets = self.is_used.load(Relaxed).then(|| self.lock())?;
-        origin.user_names().find_map(|name| Some(buckets.get(name)?.limits))
-    }
-
-    /// Charges a command to the user of the current request.
-    pub(crate) fn reserve(&self, command: &Command) -> Throttle {
-        if !self.applies() {
-            return Throttle::default();
+        for (prefix, _) in quotas.prefixes() {
+            let kept = old.prefixes.remove(prefix);
+            let account = kept.unwrap_or_else(|| Account::new(QuotaLimits::default()));
+            table.prefixes.insert(prefix.clone(), account);
         }
-        let writes = count_writes(command);
-        if writes == 0 {
-            return Throttle::default();
-        }
-        let mut entry = Vec::new();
-        command.encode(&mut entry);
-        // A ZooKeeper connection has one batch at a time, and could only retry it out of turn.
-        let waits = matches!(command, Command::Znodes(_)) && command.needs_space();
-        let max = if waits { Duration::MAX } else { MAX_DELAY };
-        let delay = self.charge(writes, entry.len(), max);
-        // Refusing a delete or a revocation would leave a lock held, and block other users.
-        let is_refused = delay.is_none() && command.needs_space();
-        self.refusals.fetch_add(is_refused.into(), Relaxed);
-        Throttle { delay: delay.unwrap_or(MAX_DELAY), is_refused }
+        // Release the writes that wait for a rate that no longer exists.
+        let of_users = old.users.values().flat_map(|user| user.accounts.values());
+        of_users.chain(old.prefixes.values()).for_each(|it| it.restart(QuotaLimits::default()));
+        self.is_used.store(!table.users.is_empty() || !table.prefixes.is_empty(), Relaxed);
+        self.changed.notify_one();
     }
 
-    /// Charges bytes that an admitted write copies within the store. They delay later writes.
-    pub(crate) fn charge_copies(&self, bytes: impl FnOnce() -> u64) {
-        if self.applies() {
-            self.charge(0, bytes() as usize, Duration::MAX);
+    /// Whether any prefix has a quota.
+    pub(crate) fn has_prefixes(&self) -> bool {
+        !self.lock().prefixes.is_empty()
+    }
+
+    /// Sets the bytes per second by which each prefix with a quota may grow the state; `None` means
+    /// no limit.
+    pub(crate) fn set_growth_rates(&self, rate_of: impl Fn(&Bytes) -> Option<u64>) {
+        for (prefix, account) in &self.lock().prefixes {
+            account.set_byte_rate(rate_of(prefix));
         }
     }
 
-    /// Whether the user of the current request has a rate.
-    fn applies(&self) -> bool {
-        self.is_used.load(Relaxed) && self.of(&current_origin()).is_some()
+    /// Returns the first of `names` that has a rate, and that rate.
+    pub(crate) fn find<'a>(
+        &self,
+        mut names: impl Iterator<Item = &'a str>,
+    ) -> Option<(&'a str, QuotaLimits)> {
+        let table = self.is_used.load(Relaxed).then(|| self.lock())?;
+        names.find_map(|name| Some((name, table.users.get(name)?.limits)))
     }
 
-    fn charge(&self, writes: usize, bytes: usize, max_delay: Duration) -> Option<Duration> {
-        let mut buckets = self.lock();
-        let reserve = |name: &str| {
-            Some(buckets.get_mut(name)?.reserve(Instant::now(), writes, bytes, max_delay))
-        };
-        current_origin().user_names().find_map(reserve).unwrap_or(Some(Duration::ZERO))
+    /// Opens the bill for a command; `None` if no rate applies to it.
+    pub(crate) fn bill(&self, payer: Option<Payer<'_>>, command: &Command) -> Option<Box<Bill>> {
+        let mut table = self.is_used.load(Relaxed).then(|| self.lock())?;
+        let user = payer.and_then(|it| Some(table.users.get_mut(it.name)?.account(it.secret)));
+        let mut prefixes = BTreeMap::new();
+        command.for_each_put(&mut |put| {
+            let up_to_key = (Unbounded, Included(&put.key[..]));
+            let last = table.prefixes.range::<[u8], _>(up_to_key).next_back();
+            prefixes.extend(last.filter(|(prefix, _)| put.key.starts_with(prefix)));
+        });
+        let prefixes: Vec<_> = prefixes.into_values().cloned().map(Item::new).collect();
+        (user.is_some() || !prefixes.is_empty()).then(|| {
+            Box::new(Bill {
+                user: user.map(Item::new),
+                prefixes,
+                writes: count_writes(command),
+                needs_space: command.needs_space(),
+                // A ZooKeeper connection has one batch at a time, and could only retry it out of
+                // turn. Refusing a delete would leave a lock held, and block other users.
+                may_refuse: command.needs_space() && !matches!(command, Command::Znodes(_)),
+                first: None,
+                is_proposed: false,
+            })
+        })
+    }
+
+    /// Waits until the rates allow a write with this estimate, and charges what the write has not
+    /// paid yet. A write that is cancelled or rejected while it waits is charged no further.
+    pub(crate) async fn pay(&self, bill: &mut Bill, cost: Cost) -> Result<(), Error> {
+        let paid = bill.pay(cost).await;
+        self.refusals.fetch_add(paid.is_err().into(), Relaxed);
+        paid
     }
 
     pub(crate) fn refusals(&self) -> (Limit, u64) {
@@ -137,36 +164,110 @@ impl WriteRates {
     }
 }
 
-/// Returns the number of requests in a command that count towards a rate. Pings do not count, and
-/// neither does administration, so that root can always change a rate.
-fn count_writes(command: &Command) -> usize {
-    match command {
-        Command::Keys(_) | Command::Leases(_) | Command::Sessions(_) => 1,
-        Command::Znodes(TreeCommand::Batch(batch)) => {
-            batch.writes.iter().filter(|it| !matches!(it, Write::Barrier | Write::Close)).count()
+/// The accounts that one write is charged to, and what it has paid to each.
+///
+/// If the write is never proposed, dropping the bill refunds all but its first estimate. Estimates
+/// from the state assume the worst, and would otherwise leave a debt of minutes.
+pub(crate) struct Bill {
+    user: Option<Item>,
+    prefixes: Vec<Item>,
+    writes: u64,
+    needs_space: bool,
+    may_refuse: bool,
+    /// The first estimate that was paid in full.
+    first: Option<Cost>,
+    pub(crate) is_proposed: bool,
+}
+
+/// One write's charge to one account.
+struct Item {
+    account: Arc<Account>,
+    paid: Amount,
+    /// The bytes of `paid` that were free, and so are never refunded.
+    free_bytes: u64,
+}
+
+impl Item {
+    fn new(account: Arc<Account>) -> Item {
+        Item { account, paid: Amount::default(), free_bytes: 0 }
+    }
+
+    async fn pay(&mut self, due: Amount, may_refuse: bool) -> Result<(), Error> {
+        self.account.pay(self.paid, due, may_refuse).await?;
+        self.paid = due;
+        Ok(())
+    }
+
+    fn settle(&mut self, due: Amount) {
+        let due = Amount { bytes: due.bytes.max(self.free_bytes), ..due };
+        if due != self.paid {
+            self.account.settle(std::mem::replace(&mut self.paid, due), due);
         }
-        Command::AsUser(wrapped) => count_writes(&wrapped.command),
-        Command::Cluster(_) | Command::Users(_) | Command::Quotas(_) | Command::Znodes(_) => 0,
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl Bill {
+    /// Whether the write's user has a rate.
+    pub(crate) fn has_user(&self) -> bool {
+        self.user.is_some()
+    }
 
-    #[test]
-    fn writes_above_the_rate_wait_and_then_are_rejected() {
-        let now = Instant::now();
-        let mut bucket =
-            Bucket { limits: QuotaLimits { count: Some(2), bytes: Some(1000) }, used_until: now };
-        let mut delay_ms = |after_s, bytes| {
-            bucket
-                .reserve(now + Duration::from_secs(after_s), 1, bytes, MAX_DELAY)
-                .map(|it| it.as_millis())
-        };
-        let delays = [(); 5].map(|()| delay_ms(0, 1));
-        assert_eq!(delays, [Some(0), Some(400), Some(900), None, None]);
-        assert_eq!(delay_ms(10, 5000), Some(0), "a write may be larger than a second's bytes");
-        assert_eq!([delay_ms(12, 1), delay_ms(15, 1)], [None, Some(0)]);
+    async fn pay(&mut self, cost: Cost) -> Result<(), Error> {
+        let is_small = cost.bytes() <= SMALL_BYTES;
+        // Pings and administration are free unless they are large, so root can always change a
+        // rate, and sessions do not expire.
+        if self.writes == 0 && is_small {
+            return Ok(());
+        }
+        if let Some(item) = &mut self.user {
+            let due = Amount { writes: self.writes, bytes: cost.bytes() };
+            // Other users wait for this user's unlocks.
+            if is_small && !self.needs_space && item.account.try_release(item.paid, due) {
+                item.paid = due;
+                item.free_bytes = due.bytes;
+            } else {
+                item.pay(due, self.may_refuse).await?;
+            }
+        }
+        for item in &mut self.prefixes {
+            item.pay(Amount { writes: 0, bytes: cost.added_bytes() }, self.may_refuse).await?;
+        }
+        self.first.get_or_insert(cost);
+        Ok(())
+    }
+
+    /// Corrects the charges to the counted `cost`. An estimate that was too low becomes a debt,
+    /// which delays later writes.
+    pub(crate) fn settle(&mut self, cost: Cost) {
+        if self.first.is_none() {
+            return;
+        }
+        if let Some(item) = &mut self.user {
+            item.settle(Amount { writes: self.writes, bytes: cost.bytes() });
+        }
+        for item in &mut self.prefixes {
+            item.settle(Amount { writes: 0, bytes: cost.added_bytes() });
+        }
+    }
+}
+
+impl Drop for Bill {
+    fn drop(&mut self) {
+        if let Some(first) = self.first.filter(|_| !self.is_proposed) {
+            self.settle(first);
+        }
+    }
+}
+
+/// Returns the number of requests in a command that count towards a rate of writes.
+fn count_writes(command: &Command) -> u64 {
+    match command {
+        Command::Keys(_) | Command::Leases(_) | Command::Sessions(_) => 1,
+        Command::Znodes(TreeCommand::Batch(batch)) => {
+            let counts = |write: &&Write| !matches!(write, Write::Barrier | Write::Close);
+            batch.writes.iter().filter(counts).count() as u64
+        }
+        Command::AsUser(wrapped) => count_writes(&wrapped.command),
+        Command::Cluster(_) | Command::Users(_) | Command::Quotas(_) | Command::Znodes(_) => 0,
     }
 }

@@ -4,15 +4,17 @@
 //! bytes that suits a fast link is a queue of a minute on a slow one. So the limit follows the time
 //! that writes spend in the network's queues. The time for disks and for applying does not count:
 //! these get more efficient with larger batches, and a smaller window would only lower throughput.
+//! That changes while tenants [contend](super::contention) for the window.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use tenure_kv::Replica;
+use tenure_kv::{Kv, Replica};
 use tenure_net::{DelayControl, DelaySample};
 use tokio::time::{Duration, Instant};
 
+use super::contention::{Completion, Contention};
 use super::fair_queue::{FairQueue, Permit};
 
 /// The window of a member that has just started: half a second at 1 Mbit/s.
@@ -34,6 +36,9 @@ pub(crate) struct WriteWindow {
     excused_us: AtomicU64,
     /// The whole time of the write that completed last, in microseconds.
     latest_us: AtomicU64,
+    /// The latest value of [`Kv::light_remote_commands`].
+    remote_commands: AtomicU64,
+    pub(super) contention: Contention,
 }
 
 impl WriteWindow {
@@ -44,8 +49,16 @@ impl WriteWindow {
             min_bytes: MIN_BYTES,
             max_bytes: queue.usage().limit,
         };
-        let [unqueued_us, excused_us, latest_us] = Default::default();
-        Arc::new(WriteWindow { control, unqueued_us, excused_us, latest_us })
+        let [unqueued_us, excused_us, latest_us, remote_commands] = Default::default();
+        let contention = Contention::new();
+        Arc::new(WriteWindow {
+            control,
+            unqueued_us,
+            excused_us,
+            latest_us,
+            remote_commands,
+            contention,
+        })
     }
 
     /// The time from the admission of the latest write until its completion.
@@ -57,12 +70,18 @@ impl WriteWindow {
     pub(crate) fn time(self: &Arc<Self>, permit: Permit) -> TimedPermit {
         let excused_us = self.excused_us.load(Relaxed);
         let in_flight_bytes = permit.queue().usage().used;
+        let began = Instant::now();
+        if permit.is_from_reserve() {
+            self.contention.begin(began);
+        }
+        let remote_commands = self.remote_commands.load(Relaxed);
         TimedPermit {
             permit,
             in_flight_bytes,
             window: self.clone(),
-            began: Instant::now(),
+            began,
             excused_us,
+            remote_commands,
         }
     }
 }
@@ -76,12 +95,22 @@ pub(crate) struct TimedPermit {
     began: Instant,
     /// The window's `excused_us` at the time `began`.
     excused_us: u64,
+    /// The window's `remote_commands` at the time `began`.
+    remote_commands: u64,
 }
 
 impl Drop for TimedPermit {
     fn drop(&mut self) {
-        let WriteWindow { control, unqueued_us, excused_us, latest_us } = &*self.window;
-        let elapsed = self.began.elapsed();
+        let WriteWindow {
+            control,
+            unqueued_us,
+            excused_us,
+            latest_us,
+            remote_commands,
+            contention,
+        } = &*self.window;
+        let now = Instant::now();
+        let elapsed = now - self.began;
         latest_us.store(elapsed.as_micros() as u64, Relaxed);
         let unqueued_us = unqueued_us.load(Relaxed);
         let explained_us = unqueued_us + excused_us.load(Relaxed) - self.excused_us;
@@ -97,7 +126,13 @@ impl Drop for TimedPermit {
             delay: elapsed.saturating_sub(Duration::from_micros(explained_us)),
             base_delay,
         };
-        queue.set_window(control.next_window(queue.window(), sample));
+        let DelaySample { bytes, in_flight_bytes, .. } = sample;
+        let has_met_others = remote_commands.load(Relaxed) != self.remote_commands;
+        let write =
+            Completion { at: now, latency: elapsed, bytes, in_flight_bytes, has_met_others };
+        let window = queue.window();
+        let allowed = contention.on_completed(window, write);
+        queue.set_window(control.next_window(window, sample).min(allowed));
     }
 }
 
@@ -116,6 +151,8 @@ impl DelayReporter {
 
     pub(crate) fn after_batch(&mut self, replica: &Replica) {
         self.window.unqueued_us.store(replica.unqueued_latency_us(), Relaxed);
+        let remote_commands = replica.machine().map_or(0, Kv::light_remote_commands);
+        self.window.remote_commands.store(remote_commands, Relaxed);
         if let Some(since) = self.excused_since {
             self.excuse(since.elapsed());
         }
@@ -131,6 +168,7 @@ impl DelayReporter {
             if 2 * self.queue.usage().used >= window {
                 let DelayControl { target, max_bytes, .. } = self.window.control;
                 let growth = window as f64 * time.min(target).div_duration_f64(target);
+                let max_bytes = max_bytes.min(self.window.contention.max_unmeasured_bytes(window));
                 self.queue.set_window((window + growth as usize).min(max_bytes));
             }
         }

@@ -2,6 +2,7 @@
 //! znode changes to the ZooKeeper front end, and users to authentication.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tenure_kv::{Compacted, Ending, Kv, KvReplica, Replica, ValueStatus};
 use tenure_runtime::unstable::{Dropper, Notice, Observer};
@@ -33,6 +34,7 @@ pub(crate) struct Publisher {
     pool: Arc<BlockingPool>,
     delays: DelayReporter,
     rates: Arc<WriteRates>,
+    has_long_acls: Arc<AtomicBool>,
     warnings: mpsc::Sender<SpaceWarning>,
     /// The hash of the limits from which `rates` was last set.
     last_limits: u64,
@@ -86,15 +88,17 @@ impl Observer<Kv> for Publisher {
     fn after_batch(&mut self, replica: &Replica, dropper: &Dropper) {
         self.delays.after_batch(replica);
         let values = replica.value_status();
+        // Users come first, so that a watch gets no event after its permission was revoked.
+        self.publish_users(replica.store().users());
         self.publish_changes(replica.store(), values.version, dropper);
         self.tree.publish(replica.store().tree());
+        self.has_long_acls.store(replica.store().tree().has_long_acls(), Ordering::Relaxed);
         self.log_storage(replica.store(), values);
         let lost = if replica.is_repair_overdue() { values.damaged } else { 0 };
         self.lost_values.send_if_modified(|count| std::mem::replace(count, lost) != lost);
-        self.publish_users(replica.store().users());
         let quotas = replica.store().quotas();
         if std::mem::replace(&mut self.last_limits, quotas.limits_hash()) != quotas.limits_hash() {
-            self.rates.set(quotas.rates());
+            self.rates.set(quotas);
         }
         if let Some(percent) = replica.quota_percent() {
             self.publish_quota(percent);
@@ -123,6 +127,7 @@ impl Publisher {
         pool: Arc<BlockingPool>,
         delays: DelayReporter,
         rates: Arc<WriteRates>,
+        has_long_acls: Arc<AtomicBool>,
         warnings: mpsc::Sender<SpaceWarning>,
     ) -> Publisher {
         Publisher {
@@ -136,6 +141,7 @@ impl Publisher {
             pool,
             delays,
             rates,
+            has_long_acls,
             warnings,
             last_limits: 0,
             last_quota: QuotaUse::Low,

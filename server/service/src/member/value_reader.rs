@@ -15,11 +15,12 @@ use tenure_replica::FileId;
 use tenure_runtime::Member;
 use tenure_store::{HasValues, StoredValue, Value, ValueError};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
-use crate::error::Error;
+use crate::admission::fair_queue::{FairQueue, Policy};
+use crate::error::{Error, Limit};
 
-/// Maximum number of requests that block a thread at the same time to read values from disk.
+/// Maximum number of requests that block a thread at the same time to read values from disk. As
+/// many threads again are reserved for tenants that have none.
 const MAX_BLOCKED: usize = 16;
 /// Maximum time that a request waits for the repair of a value.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,14 +39,15 @@ struct Shared {
     cache: Mutex<ValueCache>,
     /// The origin of the cache's clock.
     started: tokio::time::Instant,
-    blocked: Arc<Semaphore>,
+    blocked: FairQueue,
     failures: Mutex<LogThrottle>,
 }
 
 impl ValueReader {
     pub(crate) fn new(member: Member<Kv>, cache_bytes: usize) -> ValueReader {
         let cache = Mutex::new(ValueCache::new(cache_bytes));
-        let blocked = Arc::new(Semaphore::new(MAX_BLOCKED));
+        let policy = Policy::permits(Limit::Reads, MAX_BLOCKED, usize::MAX);
+        let blocked = FairQueue::new(policy.with_reserve(MAX_BLOCKED));
         ValueReader(Arc::new(Shared {
             member,
             runtime: Handle::current(),
@@ -109,7 +111,7 @@ impl ValueReader {
         self,
         work: impl FnOnce(&ValueReader) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let permit = self.0.blocked.clone().acquire_owned().await.map_err(|_| Error::STOPPED)?;
+        let permit = self.0.blocked.acquire(1).await?;
         let host = self.0.member.host().clone();
         let work = move || {
             let _permit = permit;

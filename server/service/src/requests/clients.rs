@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_kv::Owner;
 use tenure_store::znodes::{Kind, TreeCommand};
-use tenure_store::{Access, Snapshot};
+use tenure_store::{Access, Rejection, Snapshot};
+use tokio::time::timeout;
 
-use crate::activity::{Address, Load, LoadRow, Origin, note};
+use crate::activity::{Address, Load, LoadRow, Origin, escape_key, note};
 use crate::error::Error;
 use crate::service::{CountWatches, Executed, Service};
 
@@ -16,6 +17,17 @@ use crate::service::{CountWatches, Executed, Service};
 const MAX_HELD: usize = 100;
 /// The length to which such a key is cut, in bytes.
 const MAX_HELD_KEY_BYTES: usize = 4096;
+/// Maximum time that a report of the load waits for the state.
+const STATE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The result of disconnecting a user from one member.
+#[derive(Debug)]
+pub struct Disconnected {
+    /// The number of closed connections.
+    pub connections: u64,
+    /// The number of ended watch streams, including those of the closed connections.
+    pub streams: u64,
+}
 
 /// A key that is attached to a lease, or an ephemeral znode.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -41,27 +53,28 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// Fails if the caller is not root, or too many scans wait.
+    /// Fails if the caller is not root.
     pub async fn load(&self) -> Result<Executed<(Vec<LoadRow>, Duration)>, Error> {
-        let permit = self.pool().hash_permit().await?;
-        let (state, _) = self.state().await?;
-        self.permit(&state, Access::Root)?;
-        // The locks are taken here, because the pool's threads may not run for a long time.
-        let mut table = self.watches().count().await?;
-        if let Some(count) = self.shared.other_watches.get() {
-            count(&mut table);
-        }
-        let mut holders = self.recorder().holders().to_vec();
-        let (mut rows, window) = self.recorder().recent_load();
-        let report = self.pool().run(move || {
-            let _permit = permit;
-            holders.retain(|(owner, holder)| holder.is_current(*owner, &state));
+        self.permit_root()?;
+        // The state only tells the leases' keys, so the report does not wait for a long entry.
+        let state = timeout(STATE_TIMEOUT, self.state()).await.ok().transpose()?.map(|it| it.0);
+        let service = self.clone();
+        let report = self.pool().run_promptly(move || {
+            let mut table = service.watches().census().count();
+            if let Some(count) = service.shared.other_watches.get() {
+                count(&mut table);
+            }
+            let mut holders = service.recorder().holders().to_vec();
+            let (mut rows, window) = service.recorder().recent_load();
+            if let Some(state) = &state {
+                holders.retain(|(owner, holder)| holder.is_current(*owner, state));
+            }
             holders.sort_unstable_by_key(|(owner, _)| *owner);
             for (owner, holder) in holders {
-                let key = match owner {
+                let key = state.as_ref().and_then(|state| match owner {
                     Owner::Lease(id) => state.leased_keys(id).next(),
                     Owner::Session(id) => state.tree().ephemerals(id).next(),
-                };
+                });
                 table.add(
                     &holder.origin,
                     key.map_or(&[], |key| key),
@@ -70,7 +83,7 @@ impl Service {
             }
             rows.extend(table.rows().cloned());
             rows.sort_by(|a, b| (&a.origin, &a.prefix).cmp(&(&b.origin, &b.prefix)));
-            Executed { response: (rows, window), revision: state.revision() }
+            Executed { response: (rows, window), revision: state.map_or(0, |it| it.revision()) }
         });
         Ok(report.await?)
     }
@@ -108,11 +121,34 @@ impl Service {
     /// # Errors
     ///
     /// Fails if the caller is not root.
-    pub async fn disconnect(&self, address: Address) -> Result<u64, Error> {
-        self.permit_here(Access::Root).await?;
+    pub fn disconnect(&self, address: Address) -> Result<u64, Error> {
+        self.permit_root()?;
         let closed = self.memory().disconnect(address);
         note(|record| record.detail = format!("address {address}, connections {closed}"));
         Ok(closed)
+    }
+
+    /// Closes the connections of the user `name` to this member, and ends that user's watch streams
+    /// on connections that other users share.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the caller is not root.
+    pub fn disconnect_user(&self, name: &str) -> Result<Disconnected, Error> {
+        self.permit_root()?;
+        let streams = self.watches().end_streams_of(name);
+        let connections = self.memory().disconnect_user(name);
+        note(|record| {
+            let name = escape_key(name.as_bytes());
+            record.detail = format!("user {name}, connections {connections}, streams {streams}");
+        });
+        Ok(Disconnected { connections, streams })
+    }
+
+    /// Checks that the caller is root, without waiting for the entry that is being applied.
+    fn permit_root(&self) -> Result<(), Error> {
+        let permitted = self.users().borrow().permit(self.caller(), true);
+        Ok(permitted.map_err(Rejection::User)?)
     }
 
     /// Ends a ZooKeeper session, and returns whether it existed.

@@ -214,7 +214,8 @@ impl LockWaiter {
             filter: WatchFilter { no_put: true, no_delete: false },
             ..WatchRequest::default()
         });
-        let mut responses = self.service.shared.watches.watch(deletes.into());
+        let mut responses =
+            self.service.shared.watches.watch(self.service.caller(), deletes.into());
         loop {
             match responses.next().await?.body {
                 WatchBody::Events { events, .. } => {

@@ -29,8 +29,7 @@ impl Service {
         }
         let permit = self.pool().read_permit().await?;
         let state = state.clone();
-        let selection = self.pool().run(move || {
-            let _permit = permit;
+        let selection = self.pool().run_read(permit, move |_| {
             let state = state;
             state.select(&request)
         });

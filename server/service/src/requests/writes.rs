@@ -1,17 +1,23 @@
-//! The path of a write through the service: validation, admission control and the proposal.
+//! The path of a write through the service: validation, authorization, admission control and the
+//! proposal. `docs/internals/admission.md` explains the order.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use tenure_kv::{KvReplica, Owner, Proposal, Written};
 use tenure_replica::Failure;
-use tenure_store::znodes::TreeCommand;
+use tenure_store::znodes::{MAX_CHECKED_ACL_BYTES, TreeCommand};
 use tenure_store::{
-    CallerCommand, Command, LeaseResponse, Operation, Rejection, Response, SessionCommand,
+    Caller, CallerCommand, Command, Cost, LeaseResponse, Operation, Rejection, Response,
+    SessionCommand, Snapshot,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Duration, Instant};
 
 use crate::activity::note;
-use crate::admission::write_admission;
-use crate::admission::write_rates::Throttle;
-use crate::error::{Error, Limit};
+use crate::admission::fair_queue::Permit;
+use crate::admission::memory_budget;
+use crate::admission::write_admission::{SMALL_BYTES, permit_bytes};
+use crate::admission::write_rates::{Bill, Payer};
+use crate::error::Error;
 use crate::member::value_reader::ValueReader;
 use crate::service::{Executed, Serial, Service};
 
@@ -19,13 +25,18 @@ use crate::service::{Executed, Serial, Service};
 /// proposed, for values that cannot be read from disk. A command that touches more keys is checked
 /// on a blocking thread.
 const MAX_CHECKED_KEYS: usize = 1024;
+/// Maximum total size of the stored values that one write may copy, and of the pages that it may
+/// read from value files. No other entry is applied meanwhile, on any member.
+const MAX_VALUE_BYTES: u64 = 32 << 20;
 
 /// A validated write that awaits its admission.
 struct Checked {
     proposal: Proposal,
-    /// The number of bytes that admission control charges.
-    cost: usize,
-    throttle: Throttle,
+    cost: Cost,
+    /// The write's charges to rates; `None` if no rate applies.
+    bill: Option<Box<Bill>>,
+    /// Whether this member's users, which may be stale, deny the write.
+    seems_denied: bool,
 }
 
 impl Service {
@@ -73,8 +84,8 @@ impl Service {
         )
     }
 
-    /// Replicates a command on znodes, whose approximate size is `size_bytes`, and waits until it
-    /// is applied. Its results arrive in the [tree updates](crate::Running::take_tree_updates).
+    /// Replicates a command on znodes at the rate of `payer`, and waits until it is applied. Its
+    /// results arrive in the [tree updates](crate::Running::take_tree_updates).
     ///
     /// # Errors
     ///
@@ -82,14 +93,15 @@ impl Service {
     pub async fn execute_on_tree(
         &self,
         command: TreeCommand,
-        size_bytes: usize,
+        payer: Option<Payer<'_>>,
     ) -> Result<(), Error> {
         let command = Command::Znodes(command);
         let needs_space = command.needs_space();
-        let cost = write_admission::cost(&command, size_bytes);
-        let throttle = self.shared.write_rates.reserve(&command);
-        self.propose(Ok(Checked { proposal: Proposal(command), cost, throttle }), |_| Ok(()))
-            .await?;
+        let mut checked = self.price(command, payer);
+        if self.shared.has_long_acls.load(Relaxed) {
+            checked.cost = checked.cost.depending_on_state();
+        }
+        self.propose(Ok(checked), |_| Ok(())).await?;
         if needs_space {
             self.shared.no_space.lower();
         }
@@ -106,37 +118,35 @@ impl Service {
     )]
     fn propose<T>(
         &self,
-        checked: Result<Checked, Error>,
+        mut checked: Result<Checked, Error>,
         respond: fn(Written) -> Result<T, Error>,
     ) -> impl Future<Output = Result<T, Error>> {
         async move {
-            let &Checked { cost, throttle, .. } = checked.as_ref().map_err(Error::clone)?;
-            if !throttle.delay.is_zero() {
-                Box::pin(sleep(throttle.delay)).await;
+            // The write stays in place, and the rare steps are boxed, to keep the future small.
+            let write = checked.as_mut().map_err(|error| error.clone())?;
+            if write.seems_denied {
+                Box::pin(self.confirm_denial(&write.proposal)).await?;
             }
-            if throttle.is_refused {
-                return Err(Error::Overloaded(Limit::WriteRate));
+            let (mut permit, mut arrived) = self.admit(write).await?;
+            if write.cost.depends_on_state() || write.proposal.0.may_read_files() {
+                (permit, arrived) = Box::pin(self.check_state(write, permit, arrived)).await?;
             }
-            let arrived = Instant::now();
-            let admission = async {
-                let permit = self.shared.writes.admit(cost, || self.shared.write_window.latency());
-                permit.await.map_err(|error| self.not_admitted(error))
-            };
-            let ((), permit) = tokio::try_join!(biased; self.require_leader(), admission)?;
-            let mut proposal = checked?.proposal;
-            if proposal.0.may_read_files() {
-                // Boxed, to keep the future of every other write small.
-                proposal = Box::pin(self.check_values(proposal)).await?;
-            }
+            let Checked { proposal, cost, mut bill, .. } = checked?;
             let admitted = Instant::now();
             note(|record| record.admitted = Some(admitted));
             let session = renewed_session(&proposal.0);
             let permit = self.shared.write_window.time(permit);
-            let written = self
-                .shared
-                .member
-                .propose_guarded(proposal, Some((Box::new(permit), admitted - arrived)))
-                .await;
+            let must_settle = bill.as_mut().is_some_and(|bill| {
+                bill.is_proposed = true;
+                bill.has_user() || cost.depends_on_state() || session.is_some()
+            });
+            let guard: Option<(Box<dyn Send>, _)> = Some((Box::new(permit), admitted - arrived));
+            let written = if must_settle {
+                Box::pin(self.replicate_detached(proposal, guard, cost, bill)).await
+            } else {
+                let written = self.shared.member.propose_guarded(proposal, guard).await;
+                written.inspect(|written| self.shared.writes.settle(cost, bill, written.work))
+            };
             if matches!(
                 written,
                 Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. })
@@ -148,6 +158,86 @@ impl Service {
             self.note_written(&written, session);
             respond(written)
         }
+    }
+
+    /// Fails if the current users and roles deny a proposal, so that it never reaches the log.
+    async fn confirm_denial(&self, proposal: &Proposal) -> Result<(), Error> {
+        let state = self.read().await?.state;
+        note(|record| {
+            record.admitted = None;
+            record.executed = None;
+        });
+        Ok(state.permit_command(&proposal.0)?)
+    }
+
+    /// Waits for the write's rates, and then for a permit. Also returns the time at which the rates
+    /// let the write pass.
+    async fn admit(&self, checked: &mut Checked) -> Result<(Permit, Instant), Error> {
+        if let Some(bill) = &mut checked.bill {
+            Box::pin(self.shared.write_rates.pay(bill, checked.cost)).await?;
+        }
+        let arrived = Instant::now();
+        let bytes = permit_bytes(&checked.cost);
+        let admission = async {
+            let permit = self.shared.writes.admit(bytes, &self.shared.write_window);
+            permit.await.map_err(|error| self.not_admitted(error))
+        };
+        let ((), permit) = tokio::try_join!(biased; self.require_leader(), admission)?;
+        Ok((permit, arrived))
+    }
+
+    /// Estimates the cost of an admitted write from the current state, and checks the values that
+    /// it needs. If the write costs much more than it has paid, it is admitted again at that price.
+    ///
+    /// The estimate follows the admission because a client can change the state while it waits.
+    async fn check_state(
+        &self,
+        checked: &mut Checked,
+        mut permit: Permit,
+        mut arrived: Instant,
+    ) -> Result<(Permit, Instant), Error> {
+        let state = loop {
+            // A stale state suffices: values that it does not have yet arrive intact in the log.
+            let state = match self.state().await {
+                Ok((state, _)) => state,
+                Err(_) => self.shared.member.inspect(|replica| replica.store().snapshot()).await?,
+            };
+            if state.copied_bytes(&checked.proposal.0) > MAX_VALUE_BYTES {
+                return Err(Rejection::TooManyOps.into());
+            }
+            let cost = Cost::estimate(&checked.proposal.0, Some(&state));
+            if cost.acl_bytes() > MAX_CHECKED_ACL_BYTES as u64 {
+                return Err(Rejection::TooManyOps.into());
+            }
+            if cost.bytes() <= 2 * checked.cost.bytes() + SMALL_BYTES {
+                break state;
+            }
+            drop((state, permit));
+            checked.cost = cost;
+            (permit, arrived) = self.admit(checked).await?;
+        };
+        if checked.proposal.0.may_read_files() {
+            permit = self.check_values(state, &checked.proposal, permit).await?;
+        }
+        Ok((permit, arrived))
+    }
+
+    /// Proposes an admitted write and settles its charges in a task of its own, so that a client
+    /// cannot escape a debt by cancelling its request.
+    async fn replicate_detached(
+        &self,
+        proposal: Proposal,
+        guard: Option<(Box<dyn Send>, Duration)>,
+        cost: Cost,
+        bill: Option<Box<Bill>>,
+    ) -> Result<Written, Failure> {
+        let shared = self.shared.clone();
+        let replicate = async move {
+            let written = shared.member.propose_guarded(proposal, guard).await;
+            written.inspect(|written| shared.writes.settle(cost, bill, written.work))
+        };
+        // The task fails only at a shutdown, and the outcome of the write is then unknown.
+        memory_budget::spawn(replicate).await.unwrap_or(Err(Failure::TimedOut))
     }
 
     /// Notes the result of a write in the request's record, and the client of a lease that the
@@ -170,8 +260,7 @@ impl Service {
         });
     }
 
-    /// Validates a command, charges it to its user's rate, and wraps it with its session and
-    /// caller.
+    /// Validates a command, wraps it with its session and caller, and prices it.
     fn check(
         &self,
         mut command: Command,
@@ -185,7 +274,6 @@ impl Service {
             record.admitted = None;
             record.executed = None;
         });
-        let cost = write_admission::cost(&command, size_bytes);
         if let Some(Serial { session, serial }) = serial {
             command =
                 Command::Sessions(SessionCommand { session, serial, command: Box::new(command) });
@@ -194,34 +282,50 @@ impl Service {
         if size_bytes > self.shared.max_request_bytes {
             return Err(Failure::TooLarge.into());
         }
-        let throttle = self.shared.write_rates.reserve(&command);
         if let Some(caller) = self.caller().cloned() {
             command = Command::AsUser(CallerCommand { caller, command: Box::new(command) });
         }
-        Ok(Checked { proposal: Proposal(command), cost, throttle })
+        let payer = match self.caller() {
+            Some(Caller::User { name, .. }) => Some(Payer { name, secret: 0 }),
+            Some(Caller::Member | Caller::Etcd { .. }) | None => None,
+        };
+        // Anonymous clients are denied before their requests are read.
+        let seems_denied = payer.is_some() && !self.shared.users.borrow().may_permit(&command);
+        Ok(Checked { seems_denied, ..self.price(command, payer) })
     }
 
-    /// Rejects a proposal that needs a value which this member can neither read nor repair.
+    fn price(&self, command: Command, payer: Option<Payer<'_>>) -> Checked {
+        Checked {
+            cost: Cost::estimate(&command, None),
+            bill: self.shared.write_rates.bill(payer, &command),
+            proposal: Proposal(command),
+            seems_denied: false,
+        }
+    }
+
+    /// Rejects a proposal that needs too many values from files, or a value which this member can
+    /// neither read nor repair. The `permit` is held until the check ends, even if it is cancelled.
     ///
     /// If no member had that value, no member could apply the entry, or any later entry.
-    async fn check_values(&self, proposal: Proposal) -> Result<Proposal, Error> {
-        // A stale state suffices: values that it does not have yet arrive intact through the log.
-        let state = match self.state().await {
-            Ok((state, _)) => state,
-            Err(_) => self.shared.member.inspect(|replica| replica.store().snapshot()).await?,
-        };
-        self.shared.write_rates.charge_copies(|| state.copied_bytes(&proposal.0));
+    async fn check_values(
+        &self,
+        state: Snapshot,
+        proposal: &Proposal,
+        permit: Permit,
+    ) -> Result<Permit, Error> {
         if !state.is_heavy(&proposal.0, MAX_CHECKED_KEYS) {
-            return Ok(proposal);
+            return Ok(permit);
         }
+        let proposal = proposal.clone();
         let verify = move |values: &ValueReader| {
+            let needed = state.needed_values(&proposal.0);
+            if needed.iter().map(|it| it.reference.read_bytes()).sum::<u64>() > MAX_VALUE_BYTES {
+                return Err(Rejection::TooManyOps.into());
+            }
             // Read from the files and not from the cache, because apply does not use the cache.
-            state
-                .needed_values(&proposal.0)
-                .iter()
-                .try_for_each(|value| values.read(value).map(drop))?;
+            needed.iter().try_for_each(|value| values.read(value).map(drop))?;
             state.unreadable_value(&proposal.0).map(|value| values.read(&value)).transpose()?;
-            Ok(proposal)
+            Ok(permit)
         };
         self.shared.values.clone().block(verify).await
     }

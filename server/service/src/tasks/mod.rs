@@ -3,6 +3,7 @@
 pub(crate) mod auth_ready;
 pub(crate) mod auto_compaction;
 pub(crate) mod endings;
+pub(crate) mod history_growth;
 pub(crate) mod lost_values;
 pub(crate) mod memory_budget;
 pub(crate) mod readiness;

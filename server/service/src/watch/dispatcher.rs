@@ -5,26 +5,33 @@
 //! behind), matches them with the watches, and fills the outboxes of the streams that have space.
 //! The slot also retains the history that compactions have removed, so a watch is not ended by a
 //! compaction merely because the dispatcher was behind.
+//!
+//! All other work is done for one stream: executing its requests, and reading the history for its
+//! watches that are behind. The streams take short turns at that, in a fair queue in which each
+//! client is charged for the counted work. New changes are matched between turns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_runtime::Host;
+use tenure_store::Users;
 use tenure_store::watch::{Changes, StreamId, WatchBody, WatchBounds, WatchResponse, Watches};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use crate::activity::{Load, LoadTable, Origin};
+use crate::admission::client_id::ClientId;
 use crate::admission::memory_budget::Reservation;
+use crate::admission::scheduler::Scheduler;
 use crate::error::Error;
 use crate::metrics::WatchGauges;
+use crate::watch::census::WatchedKeys;
 use crate::watch::delivery::Delivery;
 use crate::watch::eager_progress::EagerProgress;
-use crate::watch::hub::{Hub, Outgoing, StreamStatus, WatchCommand};
+use crate::watch::hub::{Hub, Outgoing, StreamRequest, StreamStatus, WatchCommand};
 use crate::watch::pins::Pins;
 use crate::watch::slot::{ChangesSlot, PublishedChanges};
 
@@ -35,8 +42,16 @@ const MAX_WAITING_RESPONSES: usize = 256;
 /// Maximum number of commands that the dispatcher handles before it checks for changes again.
 const MAX_COMMANDS: usize = 256;
 /// Maximum number of watch streams for which the dispatcher produces responses before it checks for
-/// new changes to the store. Each stream may need a scan of past revisions.
+/// new changes to the store.
 const MAX_SERVED: usize = 64;
+/// The [work](Watches::work) after which a stream's turn ends, and after which the dispatcher
+/// checks for new changes to the store. It takes about a millisecond.
+const TURN_WORK: u64 = 8 << 10;
+/// Maximum number of rounds in which streams may catch up before a compaction takes effect for
+/// them.
+const ROUNDS_BEFORE_COMPACTION: usize = 32;
+/// The work that a turn is charged before it is counted.
+const MIN_TURN_WORK: usize = 16;
 /// Maximum memory that is charged to a client for one watch response. With this cap, a stream's
 /// full channel of responses fits the client's memory budget, no matter how many changes a revision
 /// has.
@@ -47,7 +62,12 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dispatcher's state for one watch stream.
 struct Subscriber {
-    origin: Origin,
+    client: ClientId,
+    keys: Arc<WatchedKeys>,
+    /// The requests that wait for the stream's turn, each with its permit.
+    requests: VecDeque<(StreamRequest, Option<OwnedSemaphorePermit>)>,
+    /// Whether the stream waits for a turn.
+    is_scheduled: bool,
     outbox: mpsc::Sender<Outgoing>,
     status: Arc<StreamStatus>,
     /// The client's reservation for the memory of the stream's watches.
@@ -63,6 +83,8 @@ struct Subscriber {
 pub(crate) struct Dispatcher {
     watches: Watches,
     streams: BTreeMap<StreamId, Subscriber>,
+    turns: Scheduler<StreamId>,
+    users: watch::Receiver<Users>,
     delivery: Delivery,
     commands: mpsc::UnboundedReceiver<WatchCommand>,
     changes: PublishedChanges,
@@ -83,6 +105,7 @@ impl Dispatcher {
     /// `ChangesSlot` through which the event loop publishes the store's changes.
     pub(crate) fn new(
         first: Changes,
+        users: watch::Receiver<Users>,
         notify_interval: Duration,
         stopping: watch::Receiver<bool>,
         counted: WatchGauges,
@@ -94,6 +117,8 @@ impl Dispatcher {
         let dispatcher = Dispatcher {
             watches,
             streams: BTreeMap::new(),
+            turns: Scheduler::new(0),
+            users,
             delivery: Delivery::start(),
             commands,
             changes,
@@ -134,17 +159,7 @@ impl Dispatcher {
                 // Dropping the dispatcher closes the outboxes, which ends the streams.
                 return;
             }
-            // Process changes before commands: a client that gets the response to a write and then
-            // starts a watch must not receive that write as a new event.
-            if self.changes.has_more() {
-                self.match_changes();
-            }
-            for command in commands.drain(..) {
-                self.on_command(command);
-            }
-            self.notify_progress_if_due();
-            has_more = self.fill_outboxes();
-            self.update_gauges();
+            has_more = self.run_round(&mut commands);
             if has_more {
                 // The next iteration does not wait for input, so collect commands here, or a
                 // backlog of events would starve them.
@@ -155,6 +170,24 @@ impl Dispatcher {
                 }
             }
         }
+    }
+
+    /// Does a bounded amount of work, and returns whether more is left.
+    fn run_round(&mut self, commands: &mut Vec<WatchCommand>) -> bool {
+        // Process changes before commands: a client that gets the response to a write and then
+        // starts a watch must not receive that write as a new event.
+        if self.changes.has_more() {
+            self.match_changes();
+        }
+        self.end_unauthorized();
+        let busy_at = self.watches.work() + TURN_WORK;
+        for command in commands.drain(..) {
+            self.on_command(command, busy_at);
+        }
+        self.notify_progress_if_due();
+        let has_more = self.serve_streams();
+        self.update_gauges();
+        has_more
     }
 
     /// Waits for commands, changes or a timer, and appends received commands to `commands`. Returns
@@ -169,6 +202,10 @@ impl Dispatcher {
         tokio::select! {
             reserved = self.commands.recv_many(commands, MAX_COMMANDS) => reserved > 0,
             is_open = self.changes.wait() => is_open,
+            Ok(()) = self.users.changed() => {
+                self.users.mark_changed();
+                true
+            }
             stopped = self.stopping.wait_for(|stops| *stops) => {
                 drop(stopped);
                 false
@@ -181,73 +218,117 @@ impl Dispatcher {
     /// watches that they match.
     fn match_changes(&mut self) {
         let mut published = self.changes.take();
+        // The event loop publishes users before changes, so no later event reaches a revoked user.
+        self.end_unauthorized();
         while let Some(changes) = published.pop_front() {
             self.watches.on_applied(self.pins.pin(changes, Instant::now()));
             if !published.is_empty() {
                 // Deliver now: a watch whose queue is full continues from the history, and the next
                 // changes have less history because of a compaction.
-                self.fill_outboxes();
+                let mut rounds = 1;
+                while self.serve_streams() && rounds < ROUNDS_BEFORE_COMPACTION {
+                    rounds += 1;
+                }
             }
         }
     }
 
-    fn on_command(&mut self, command: WatchCommand) {
+    /// If the users have changed, ends the streams whose users may no longer read a watched range.
+    fn end_unauthorized(&mut self) {
+        if !self.users.has_changed().unwrap_or(false) {
+            return;
+        }
+        let users = self.users.borrow_and_update().clone();
+        let is_denied = |&(&stream, subscriber): &(&StreamId, &Subscriber)| {
+            subscriber
+                .keys
+                .user
+                .as_ref()
+                .is_some_and(|name| !users.may_read(name, self.watches.watched_ranges(stream)))
+        };
+        let denied: Vec<_> = self.streams.iter().filter(is_denied).map(|(&id, _)| id).collect();
+        for stream in denied {
+            self.end(stream, Error::Revoked);
+        }
+    }
+
+    /// Executes a command. A request waits for its stream's turn if other streams are waiting, or
+    /// if the work has reached `busy_at`.
+    fn on_command(&mut self, command: WatchCommand, busy_at: u64) {
         match command {
-            WatchCommand::Open { stream, outbox, status, reserved, origin } => {
+            WatchCommand::Open { stream, outbox, status, reserved, client, keys } => {
                 if self.streams.is_empty() {
                     self.changes.set_watched(true);
                     // Catch up on changes that were published without waking the dispatcher.
                     self.match_changes();
                 }
                 self.watches.open(stream);
-                self.streams.insert(
-                    stream,
-                    Subscriber {
-                        origin,
-                        outbox,
-                        status,
-                        reserved,
-                        held: Vec::new(),
-                        last_error: None,
-                    },
-                );
+                let (requests, is_scheduled, held, last_error) = Default::default();
+                let subscriber = Subscriber {
+                    client,
+                    keys,
+                    requests,
+                    is_scheduled,
+                    outbox,
+                    status,
+                    reserved,
+                    held,
+                    last_error,
+                };
+                self.streams.insert(stream, subscriber);
             }
-            WatchCommand::Create { stream, request, permit } => {
-                self.watches.create(stream, &request);
-                self.hold(stream, permit);
-                self.count(stream);
+            WatchCommand::Request { stream, request, permit } => {
+                if self.turns.len() == 0 && self.watches.work() < busy_at {
+                    self.on_request(stream, request, permit);
+                } else if let Some(subscriber) = self.streams.get_mut(&stream) {
+                    subscriber.requests.push_back((request, permit));
+                    self.schedule(stream);
+                }
             }
-            WatchCommand::Refuse { stream, why, permit } => {
-                self.watches.refuse(stream, why);
-                self.hold(stream, permit);
-            }
-            WatchCommand::Cancel { stream, watch_id, permit } => {
-                self.watches.cancel(stream, watch_id);
-                self.hold(stream, permit);
-                self.count(stream);
-            }
-            WatchCommand::Progress { stream, permit } => {
-                self.watches.request_progress(stream);
-                self.eager_progress.subscribe(stream, self.watches.revision());
-                self.hold(stream, permit);
-            }
-            WatchCommand::Writable { stream } => self.fill(stream),
+            WatchCommand::Writable { stream } => self.on_ready(stream),
             WatchCommand::End { stream, why } => self.end(stream, why),
-            WatchCommand::Finish { stream, why } => self.finish(stream, why),
             WatchCommand::Close { stream } => self.close(stream),
-            WatchCommand::Count(reply) if reply.is_closed() => {}
-            WatchCommand::Count(reply) => drop(reply.send(self.count_by_client())),
         }
     }
 
-    fn count_by_client(&self) -> LoadTable {
-        let mut table = LoadTable::default();
-        for (&stream, subscriber) in &self.streams {
-            for (key, _) in self.watches.watched_ranges(stream) {
-                table.add(&subscriber.origin, key, &Load { watches: 1, ..Load::default() });
+    fn on_request(
+        &mut self,
+        stream: StreamId,
+        request: StreamRequest,
+        permit: Option<OwnedSemaphorePermit>,
+    ) {
+        let Some(Subscriber { keys, .. }) = self.streams.get(&stream) else { return };
+        match request {
+            StreamRequest::Create { request, authorized_at } => {
+                if let Some(watch_id) = self.watches.create(stream, &request) {
+                    keys.insert(watch_id, request.key.clone());
+                    let key = if request.key.is_empty() { &[0] } else { &request.key[..] };
+                    let is_denied = keys.user.as_ref().is_some_and(|name| {
+                        let users = self.users.borrow();
+                        users.changes() > authorized_at
+                            && !users.may_read(name, [(key, &request.range_end[..])])
+                    });
+                    if is_denied {
+                        return self.end(stream, Error::Revoked);
+                    }
+                }
+                self.count(stream);
             }
+            StreamRequest::Refuse(why) => self.watches.refuse(stream, why),
+            StreamRequest::Cancel(watch_id) => {
+                self.watches.cancel(stream, watch_id);
+                keys.remove(watch_id);
+                self.count(stream);
+            }
+            StreamRequest::Progress => {
+                self.watches.request_progress(stream);
+                self.eager_progress.subscribe(stream, self.watches.revision());
+            }
+            StreamRequest::Finish(why) => self.finish(stream, why),
         }
-        table
+        if let Some(permit) = permit {
+            self.hold(stream, permit);
+        }
     }
 
     fn close(&mut self, stream: StreamId) {
@@ -312,25 +393,76 @@ impl Dispatcher {
         self.close(stream);
     }
 
-    /// Moves ready responses into the outgoing channels of up to `MAX_SERVED` watch streams.
-    /// Returns whether more streams may have responses ready.
-    fn fill_outboxes(&mut self) -> bool {
+    /// Sends the queued responses of up to `MAX_SERVED` streams, and then gives streams their turns
+    /// for a short time. Returns whether more work may be left.
+    fn serve_streams(&mut self) -> bool {
         let mut served = 0;
         while served < MAX_SERVED
             && let Some(stream) = self.watches.next_ready()
         {
-            self.fill(stream);
+            self.on_ready(stream);
             served += 1;
         }
         self.delivery.flush();
-        served == MAX_SERVED
+        let mut work = 0;
+        while work < TURN_WORK
+            && let Some(next) = self.turns.peek(|_| true)
+        {
+            let stream = self.turns.pop(Instant::now(), next);
+            let counted = self.take_turn(stream);
+            self.turns.settle(next.client(), counted as usize);
+            work += counted + MIN_TURN_WORK as u64;
+            self.delivery.flush();
+        }
+        // A turn may have made streams ready.
+        served == MAX_SERVED || work > 0
     }
 
-    /// Moves a stream's queued responses into its outgoing channel while there is space. If the
-    /// channel is full, the stream sends the command `Writable` when there is space again.
+    /// Serves a stream that has something to send: at once, unless that takes a pass over the
+    /// history.
+    fn on_ready(&mut self, stream: StreamId) {
+        if self.watches.is_behind(stream) {
+            self.schedule(stream);
+        } else {
+            self.fill(stream);
+        }
+    }
+
+    fn schedule(&mut self, stream: StreamId) {
+        if let Some(subscriber) = self.streams.get_mut(&stream)
+            && !std::mem::replace(&mut subscriber.is_scheduled, true)
+        {
+            self.turns.push(Instant::now(), subscriber.client, MIN_TURN_WORK, stream);
+        }
+    }
+
+    /// Executes a stream's waiting requests and sends its responses, until the turn is over.
+    /// Returns the work that this has taken.
+    fn take_turn(&mut self, stream: StreamId) -> u64 {
+        let began = self.watches.work();
+        while let Some(subscriber) = self.streams.get_mut(&stream) {
+            subscriber.is_scheduled = false;
+            if self.watches.work() - began >= TURN_WORK {
+                self.schedule(stream);
+                break;
+            }
+            let Some((request, permit)) = subscriber.requests.pop_front() else { break };
+            self.on_request(stream, request, permit);
+        }
+        self.fill(stream);
+        self.watches.work() - began
+    }
+
+    /// Moves a stream's responses into its outgoing channel while there is space. If the channel is
+    /// full, the stream sends the command `Writable` when there is space again. If it takes too
+    /// long, the stream waits for another turn.
     fn fill(&mut self, stream: StreamId) {
         let Some(subscriber) = self.streams.get_mut(&stream) else { return };
+        let busy_at = self.watches.work() + TURN_WORK;
         loop {
+            if self.watches.work() >= busy_at {
+                return self.schedule(stream);
+            }
             if self.watches.is_behind(stream) {
                 self.delivery.flush();
             }
@@ -350,6 +482,9 @@ impl Dispatcher {
                 Err(TrySendError::Closed(_)) => return,
             };
             let Some(response) = self.watches.next_response(stream) else { break };
+            if let WatchBody::Compacted { .. } = response.body {
+                subscriber.keys.remove(response.watch_id);
+            }
             match charge(&response, subscriber.reserved.as_ref()) {
                 Ok(reserved) => self.delivery.add(permit, Outgoing { response, reserved }),
                 Err(error) => {
@@ -386,91 +521,4 @@ fn charge(
 }
 
 #[cfg(test)]
-mod tests {
-    use tenure_store::watch::WatchRequest;
-    use tenure_store::{Command, PutRequest, Store};
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn the_third_progress_request_is_followed_by_eager_notifications_for_a_second() {
-        let mut store = Store::new();
-        let stopping = watch::Sender::new(false);
-        let long = Duration::from_mins(10);
-        let (dispatcher, hub, slot) =
-            Dispatcher::new(store.changes(), long, stopping.subscribe(), WatchGauges::default());
-        tokio::spawn(dispatcher.run());
-        let (mut requests, mut responses) = hub.open();
-        for progress_notify in [false, true] {
-            requests.ready().await.expect("it is open");
-            requests.create(WatchRequest {
-                key: "k".into(),
-                progress_notify,
-                ..WatchRequest::default()
-            });
-            assert_eq!(responses.next().await.expect("a response").body, WatchBody::Created);
-        }
-        for (round, pause_ms) in [10, 10, 10, 1, 1, 100, 1000].into_iter().enumerate() {
-            if round < 3 {
-                requests.ready().await.expect("it is open");
-                requests.request_progress();
-            }
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            let put = Command::put(PutRequest { key: "other".into(), ..PutRequest::default() });
-            store.apply(store.applied_index() + 1, &put).result.expect("a put");
-            slot.publish(store.changes());
-            tokio::task::yield_now().await;
-        }
-        let mut seen = Vec::new();
-        while let Ok(Ok(response)) = tokio::time::timeout(long / 2, responses.next()).await {
-            seen.push((response.watch_id, response.revision.expect("progress has a revision")));
-        }
-        // The revisions 5 and 6 share a notification, and 8 comes too late.
-        assert_eq!(seen, [(-1, 1), (-1, 2), (-1, 3), (1, 4), (1, 6), (1, 7)]);
-    }
-
-    #[tokio::test]
-    async fn synced_watches_receive_events_that_are_compacted_immediately() {
-        const WATCHES: usize = 200;
-        let mut store = Store::new();
-        let stopping = watch::Sender::new(false);
-        let long = Duration::from_mins(10);
-        let (ends, _ended) = mpsc::unbounded_channel();
-        let counted = WatchGauges::default();
-        let (dispatcher, hub, slot) =
-            Dispatcher::new(store.changes(), long, stopping.subscribe(), counted.clone());
-        dispatcher.spawn(&Host::default(), ends).expect("a thread");
-        let request = WatchRequest { key: "k".into(), ..WatchRequest::default() };
-        let mut responses = hub.watch(vec![request; WATCHES]);
-        for _ in 0..WATCHES {
-            assert_eq!(responses.next().await.expect("a response").body, WatchBody::Created);
-        }
-        let mut told = vec![1; WATCHES];
-        for revision in 2..20 {
-            let put = PutRequest { key: "k".into(), ..PutRequest::default() };
-            store.apply(store.applied_index() + 1, &Command::put(put)).result.expect("a put");
-            slot.keep(store.snapshot().history());
-            store
-                .apply(store.applied_index() + 1, &Command::compact(revision))
-                .result
-                .expect("compacted");
-            if revision % 2 == 0 {
-                continue;
-            }
-            // Publish only now, when both puts have already been compacted.
-            slot.publish(store.changes());
-            while told.iter().any(|&last| last < revision) {
-                let response = responses.next().await.expect("a response");
-                let WatchBody::Events { events, .. } = response.body else {
-                    panic!("{response:?}")
-                };
-                for event in events.iter() {
-                    let last = &mut told[response.watch_id as usize];
-                    assert_eq!(event.kv.mod_revision, *last + 1);
-                    *last += 1;
-                }
-            }
-        }
-        assert_eq!(counted.watches.get(), WATCHES as i64);
-    }
-}
+mod tests;

@@ -6,13 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
-use tenure_store::UserRejection;
 use tenure_store::watch::{StreamId, WatchRequest, WatchResponse};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tenure_store::{Caller, UserRejection};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::activity::{LoadTable, Origin, current_origin};
+use crate::activity::current_origin;
+use crate::admission::client_id::ClientId;
 use crate::admission::memory_budget::{self, Reservation};
 use crate::error::Error;
+use crate::watch::census::{Census, WatchedKeys};
 
 /// Capacity of the channel that carries responses from the dispatcher to one watch stream. Further
 /// responses stay queued in the dispatcher.
@@ -39,36 +41,17 @@ pub(super) enum WatchCommand {
         /// The reservation that charges the memory of the stream's watches to the client; `None` if
         /// the member itself opened the stream.
         reserved: Option<Reservation>,
-        origin: Origin,
+        client: ClientId,
+        keys: Arc<WatchedKeys>,
     },
-    Create {
+    /// A request that the dispatcher executes in the stream's turn, after the earlier ones.
+    Request {
         stream: StreamId,
-        request: WatchRequest,
-        permit: OwnedSemaphorePermit,
-    },
-    /// Responds that the client is not authorized for the watch that it has requested.
-    Refuse {
-        stream: StreamId,
-        why: UserRejection,
-        permit: OwnedSemaphorePermit,
-    },
-    Cancel {
-        stream: StreamId,
-        watch_id: i64,
-        permit: OwnedSemaphorePermit,
-    },
-    Progress {
-        stream: StreamId,
-        permit: OwnedSemaphorePermit,
+        request: StreamRequest,
+        permit: Option<OwnedSemaphorePermit>,
     },
     /// Ends the stream with an error.
     End {
-        stream: StreamId,
-        why: Error,
-    },
-    /// Reports each watch's progress, and ends the stream with an error once all responses are
-    /// sent.
-    Finish {
         stream: StreamId,
         why: Error,
     },
@@ -79,8 +62,23 @@ pub(super) enum WatchCommand {
     Close {
         stream: StreamId,
     },
-    /// Counts the watches of all streams, by client and prefix.
-    Count(oneshot::Sender<LoadTable>),
+}
+
+/// A request on a watch stream.
+pub(super) enum StreamRequest {
+    Create {
+        request: WatchRequest,
+        /// The [number of changes](tenure_store::Users::changes) of the users that have authorized
+        /// the watch.
+        authorized_at: u64,
+    },
+    /// Responds that the client is not authorized for the watch that it has requested.
+    Refuse(UserRejection),
+    Cancel(i64),
+    Progress,
+    /// Reports each watch's progress, and ends the stream with an error once all responses are
+    /// sent.
+    Finish(Error),
 }
 
 /// A handle to the watch dispatcher, through which watch streams are opened.
@@ -88,24 +86,29 @@ pub(super) enum WatchCommand {
 pub struct Hub {
     commands: mpsc::UnboundedSender<WatchCommand>,
     next_stream: Arc<AtomicU64>,
+    census: Census,
 }
 
 impl Hub {
     /// Creates a hub, and the receiver from which the dispatcher reads its commands.
     pub(super) fn new() -> (Hub, mpsc::UnboundedReceiver<WatchCommand>) {
         let (commands, queue) = mpsc::unbounded_channel();
-        (Hub { commands, next_stream: Arc::new(AtomicU64::new(1)) }, queue)
+        (
+            Hub { commands, next_stream: Arc::new(AtomicU64::new(1)), census: Census::default() },
+            queue,
+        )
     }
 
     /// Opens a watch stream for the current client, and returns its two halves. The stream has no
-    /// watches yet.
-    pub fn open(&self) -> (Requests, Responses) {
-        let responses = self.open_stream();
+    /// watches yet. It ends if `caller` later loses the permission for one of them.
+    pub fn open(&self, caller: Option<&Caller>) -> (Requests, Responses) {
+        let responses = self.open_stream(caller);
         let window = Arc::new(Semaphore::new(MAX_COMMANDS_IN_FLIGHT));
         (Requests { stream: responses.stream, hub: self.clone(), window, permit: None }, responses)
     }
 
-    fn open_stream(&self) -> Responses {
+    fn open_stream(&self, caller: Option<&Caller>) -> Responses {
+        let user = if let Some(Caller::User { name, .. }) = caller { Some(&**name) } else { None };
         let stream = StreamId(self.next_stream.fetch_add(1, Ordering::Relaxed));
         let (outbox, queue) = mpsc::channel(OUTBOX_RESPONSES);
         let status = Arc::new(StreamStatus::default());
@@ -115,28 +118,34 @@ impl Hub {
             outbox,
             status: status.clone(),
             reserved,
-            origin: current_origin(),
+            client: ClientId::current(),
+            keys: self.census.open(stream, current_origin(), user),
         });
         Responses { stream, queue, status, hub: self.clone() }
     }
 
     /// Opens a stream with a fixed set of watches for the server's internal use, such as waiting
     /// for a lock.
-    pub fn watch(&self, requests: Vec<WatchRequest>) -> Responses {
-        let responses = self.open_stream();
-        let permits = Arc::new(Semaphore::new(requests.len()));
+    pub fn watch(&self, caller: Option<&Caller>, requests: Vec<WatchRequest>) -> Responses {
+        let responses = self.open_stream(caller);
         for request in requests {
-            let permit = permits.clone().try_acquire_owned().expect("there is one for each");
-            self.send(WatchCommand::Create { stream: responses.stream, request, permit });
+            let request = StreamRequest::Create { request, authorized_at: u64::MAX };
+            self.send(WatchCommand::Request { stream: responses.stream, request, permit: None });
         }
         responses
     }
 
-    /// Returns the number of watches by client and prefix. No events are sent during the count.
-    pub(crate) async fn count(&self) -> Result<LoadTable, Error> {
-        let (reply, table) = oneshot::channel();
-        self.send(WatchCommand::Count(reply));
-        Ok(table.await?)
+    pub(crate) fn census(&self) -> &Census {
+        &self.census
+    }
+
+    /// Ends the streams of the user `name`, and returns their number.
+    pub(crate) fn end_streams_of(&self, name: &str) -> u64 {
+        let streams = self.census.streams_of(name);
+        for &stream in &streams {
+            self.send(WatchCommand::End { stream, why: Error::Revoked });
+        }
+        streams.len() as u64
     }
 
     /// Sends a command to the dispatcher.
@@ -176,25 +185,26 @@ impl Requests {
         Ok(())
     }
 
-    /// Creates a watch.
-    pub fn create(&mut self, request: WatchRequest) {
-        self.send(|stream, permit| WatchCommand::Create { stream, request, permit });
+    /// Creates a watch. `authorized_at` is the [number of changes](tenure_store::Users::changes) of
+    /// the users that have authorized it. If they have changed since, it is authorized again.
+    pub fn create(&mut self, request: WatchRequest, authorized_at: u64) {
+        self.send(StreamRequest::Create { request, authorized_at });
     }
 
     /// Rejects a request to create a watch for which the client is not authorized. The rejection
     /// keeps its place among the stream's responses.
     pub fn refuse(&mut self, why: UserRejection) {
-        self.send(|stream, permit| WatchCommand::Refuse { stream, why, permit });
+        self.send(StreamRequest::Refuse(why));
     }
 
     /// Cancels a watch.
     pub fn cancel(&mut self, watch_id: i64) {
-        self.send(|stream, permit| WatchCommand::Cancel { stream, watch_id, permit });
+        self.send(StreamRequest::Cancel(watch_id));
     }
 
     /// Requests a progress notification.
     pub fn request_progress(&mut self) {
-        self.send(|stream, permit| WatchCommand::Progress { stream, permit });
+        self.send(StreamRequest::Progress);
     }
 
     /// Ends the stream with an error.
@@ -205,11 +215,13 @@ impl Requests {
     /// Ends the stream with an error, after a progress notification for each watch. A client
     /// resumes from its last response, which for an idle watch is often older than a compaction.
     pub fn finish(self, why: Error) {
-        self.hub.send(WatchCommand::Finish { stream: self.stream, why });
+        let request = StreamRequest::Finish(why);
+        self.hub.send(WatchCommand::Request { stream: self.stream, request, permit: None });
     }
 
-    fn send(&mut self, command: impl FnOnce(StreamId, OwnedSemaphorePermit) -> WatchCommand) {
-        self.hub.send(command(self.stream, self.permit.take().expect("the stream was ready")));
+    fn send(&mut self, request: StreamRequest) {
+        let permit = Some(self.permit.take().expect("the stream was ready"));
+        self.hub.send(WatchCommand::Request { stream: self.stream, request, permit });
     }
 }
 
@@ -259,6 +271,7 @@ impl Responses {
 
 impl Drop for Responses {
     fn drop(&mut self) {
+        self.hub.census.close(self.stream);
         self.hub.send(WatchCommand::Close { stream: self.stream });
     }
 }

@@ -3,6 +3,7 @@
 mod sasl;
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -72,6 +73,17 @@ impl Auth {
     /// Returns the client's identities. The `Arc` is replaced only when an identity is added.
     pub(crate) fn identities(&self) -> &Arc<[Identity]> {
         &self.identities
+    }
+
+    /// Returns a hash of the passwords with which the client has claimed `login`, such as
+    /// `digest:app`; 0 if the login is of a scheme that verifies names.
+    pub(crate) fn secret_of(&self, login: &str) -> u64 {
+        let Some(name) = login.strip_prefix("digest:") else { return 0 };
+        let is_claim =
+            |it: &&Identity| it.scheme == Scheme::Digest && it.id.starts_with(name.as_bytes());
+        let mut hasher = DefaultHasher::new();
+        self.identities.iter().filter(is_claim).for_each(|identity| identity.id.hash(&mut hasher));
+        hasher.finish()
     }
 
     /// Returns the memory that the identities use, in bytes.

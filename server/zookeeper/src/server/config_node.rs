@@ -61,7 +61,8 @@ pub fn advertise(
                 correction(replica, line.as_deref(), now_ms)
             };
             match service.member().read_replica(correct).await {
-                Ok(Some(command)) if service.execute_on_tree(command.clone(), 0).await.is_ok() => {}
+                Ok(Some(command))
+                    if service.execute_on_tree(command.clone(), None).await.is_ok() => {}
                 Ok(None) => {
                     if let Ok(Err(_)) = timeout(INTERVAL, members.changed()).await {
                         return;

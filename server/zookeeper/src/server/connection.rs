@@ -14,17 +14,18 @@ use bytes::{Buf, Bytes, BytesMut};
 use tenure_kv::zookeeper::{Output, Request, Usage};
 use tenure_net::socket::RemoteAddr;
 use tenure_net::tls::Stream;
+use tenure_service::Error;
 use tenure_service::activity::Recording;
 use tenure_service::admission::connections::{Accepted, FIRST_BYTES_TIMEOUT};
 use tenure_service::admission::memory_budget::{Client, Reservation};
-use tenure_service::{Error, Service};
-use tenure_store::znodes::{Connect, Identity, Password, TreeCommand, Write};
+use tenure_store::znodes::{Connect, Identity, Password, Write};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::address_limit::AddressPermit;
 use super::admin;
+use super::proposal::propose;
 use super::records::{Context, Records};
 use super::shared::{Peer, Server, time_ms};
 use super::statistics::Summary;
@@ -50,8 +51,6 @@ const STALL: Duration = Duration::from_secs(1);
 const TIME_SLICE: Duration = Duration::from_millis(1);
 /// The time that a closing connection is given to deliver its last frames.
 const LINGER: Duration = Duration::from_secs(2);
-/// The delay before a proposal that admission control has rejected is retried.
-const RETRY: Duration = Duration::from_millis(50);
 /// Maximum time that a handshake waits for a leader. Most elections end within this time. Waiting
 /// is better than rejecting, because a client that every member has rejected backs off for a
 /// second.
@@ -91,7 +90,7 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
                 connection.close().await;
                 result
             });
-            poll_fn(|context| client.serve(|| run.as_mut().poll(context))).await
+            client.run_fairly(poll_fn(|context| client.serve(|| run.as_mut().poll(context)))).await
         }
         Ok(result) => result.map(drop),
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
@@ -211,7 +210,8 @@ impl Connection {
         memory: Reservation,
         input: BytesMut,
     ) -> Connection {
-        let records = Records::new(server.service.clone(), remote.into(), auth.take_login());
+        let records =
+            Records::new(server.service.clone(), memory.client().clone(), auth.take_login());
         let (ready, received, sent, latency_us, last, outputs, out) = Default::default();
         let peer = Peer {
             remote,
@@ -363,7 +363,7 @@ impl Connection {
             self.auth.identities().clone(),
         );
         let limit = Duration::from_millis((timeout_ms / 3).into()).max(MIN_HANDSHAKE_TIMEOUT);
-        let proposal = timeout(limit, propose(self.server.service.clone(), command, 0));
+        let proposal = timeout(limit, propose(self.server.service.clone(), command, None));
         self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
     }
 
@@ -453,9 +453,9 @@ impl Connection {
             let context = Context { tag: decoded.tag, arrived: now, recording };
             state.processor.push(id, context, decoded.request, decoded.bytes);
         }
+        let rate = self.server.service.write_rate(&self.records.origin);
         if self.records.origin.user.is_some() {
-            let rate = self.server.service.write_rate(&self.records.origin);
-            state.processor.set_write_rate(id, rate.unwrap_or_default());
+            state.processor.set_write_rate(id, rate.map(|(_, limits)| limits).unwrap_or_default());
         }
         let command = state.processor.poll(id, self.server.time_at(now), time_ms);
         let is_sent = self.outputs.is_empty() && self.unfinished.is_none() && self.out.is_empty();
@@ -473,30 +473,20 @@ impl Connection {
         metrics.watches.set(state.processor.watch_count() as i64);
         let usage = state.processor.usage(id);
         drop(state);
+        let payer = rate.map(|(name, _)| (name.to_owned(), self.auth.secret_of(name)));
         if is_sent {
             self.record_results();
         }
-        if let Some((command, bytes)) = command {
+        if let Some((command, _)) = command {
             self.records.on_proposed(now);
             // The previous proposal can be dropped: the processor has already received its outcome.
-            self.proposal = Some(Box::pin(propose(self.server.service.clone(), command, bytes)));
+            self.proposal = Some(Box::pin(propose(self.server.service.clone(), command, payer)));
             self.server.proposed.notify_one();
         }
         if usage.is_closed && !matches!(self.stage, Stage::Closed(_)) {
             self.stage = Stage::Closed(Instant::now() + LINGER);
         }
         usage
-    }
-}
-
-async fn propose(service: Service, command: TreeCommand, bytes: usize) -> Result<(), Error> {
-    loop {
-        match service.execute_on_tree(command.clone(), bytes).await {
-            // The command was certainly not executed. ZooKeeper's protocol has no error for
-            // overload, so the client is made to wait.
-            Err(Error::Overloaded(_)) => sleep(RETRY).await,
-            result => return result,
-        }
     }
 }
 

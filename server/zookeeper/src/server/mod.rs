@@ -6,6 +6,7 @@ mod admin;
 mod config_node;
 mod connection;
 mod monitoring;
+mod proposal;
 mod records;
 mod shared;
 mod statistics;

@@ -1,12 +1,15 @@
 //! Makes the [records](tenure_service::activity) of one connection's requests.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tenure_kv::Owner;
 use tenure_kv::zookeeper::{Processor, Read, Request, Response};
 use tenure_service::Service;
 use tenure_service::activity::{
-    Address, Class, KeyWrite, Origin, Protocol, Record, Recording, Verdict, time_between,
+    Class, KeyWrite, Origin, Protocol, Record, Recording, Verdict, time_between,
 };
+use tenure_service::admission::memory_budget::{self, Client};
 use tenure_store::znodes::{Code, Op, Refusal, Session, Write};
 use tokio::time::Instant;
 
@@ -24,19 +27,21 @@ pub(super) struct Context {
 /// The client of a connection, and the records that belong to no single request.
 pub(super) struct Records {
     service: Service,
+    client: Arc<Client>,
     pub(super) origin: Origin,
     session: Option<Session>,
     handshake: Option<Recording>,
-    /// The context of the latest proposal, in which the service finds the user and notes times.
+    /// The context of the latest proposal, in which the service notes times.
     pub(super) batch: Recording,
 }
 
 impl Records {
     /// Creates the records of a client whose certificate, if any, has the identity `login`.
-    pub(super) fn new(service: Service, address: Address, login: Option<String>) -> Records {
-        let origin = Origin::new(address, Protocol::ZooKeeper);
+    pub(super) fn new(service: Service, client: Arc<Client>, login: Option<String>) -> Records {
+        let origin = Origin::new(client.address(), Protocol::ZooKeeper);
         let batch = Recording::unreported(origin.clone());
-        let mut records = Records { service, origin, session: None, handshake: None, batch };
+        let mut records =
+            Records { service, client, origin, session: None, handshake: None, batch };
         if let Some(login) = login {
             records.on_login(&login);
         }
@@ -45,6 +50,10 @@ impl Records {
 
     fn on_login(&mut self, login: &str) {
         self.origin.add_identity(login);
+        self.client.add_identity(login);
+        if let Some(user) = self.origin.verified_user() {
+            self.client.serve(|| memory_budget::set_user(user));
+        }
         self.batch.origin = self.origin.clone();
         self.publish_holder();
     }

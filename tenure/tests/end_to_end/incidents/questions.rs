@@ -57,7 +57,9 @@ async fn who_fills_it() {
     assert_eq!((&of_file["keys"], &of_file["znodes"][1]), (&usage["keys"], &usage["znodes"][1]));
     let own = site.run(&format!("du /app/ {ANN}"));
     assert!(own.contains("/app/a") && !own.contains("/app/big"), "{own}");
-    for line in ["du", "du /app", "top", "who /app/", "kill 127.0.0.1", "kill --session 1"] {
+    for line in
+        ["du", "du /app", "top", "who /app/", "kill 127.0.0.1", "kill root", "kill --session 1"]
+    {
         site.assert_fails(&format!("{line} {ANN}"), "permission denied");
     }
 }

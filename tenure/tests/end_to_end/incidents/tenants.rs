@@ -1,5 +1,7 @@
 //! Quotas and write rates limit one tenant, and no other.
 
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use super::{ANN, DELETE, ROOT, Site};
@@ -119,4 +121,45 @@ async fn a_write_rate_limits_its_user_on_both_protocols() {
     site.run(&format!("quota set-rate digest:zoe --bytes 100 {ROOT}"));
     assert_eq!(session.call(&create("/lock", &vec![0; 100_000], 1)).await, 0);
     assert_eq!(session.call(&request(DELETE, &[&buffer(b"/lock"), &[255; 4]])).await, 0);
+}
+
+#[tokio::test]
+async fn a_denied_write_does_not_reach_the_log() {
+    let site = Site::start(1, &[]).await;
+    let index = async || {
+        site.json("endpoint status", |_| true).await[0]["Status"]["raftIndex"].as_u64().expect("it")
+    };
+    let before = index().await;
+    for line in ["role add other", "put /other/a 1", "del /other/ --prefix", "compact 1"].repeat(3)
+    {
+        site.assert_fails(&format!("{line} {ANN}"), "permission denied");
+    }
+    // The leader appends an entry of its own now and then.
+    assert!(index().await < before + 3);
+}
+
+#[tokio::test]
+async fn root_stops_the_connections_and_the_watches_of_a_user() {
+    let site = Site::start(1, &[]).await;
+    let mut command = site.command(&format!("watch /app/a --rev 1 {ANN}"));
+    let mut watcher =
+        command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
+    let mut lines =
+        BufReader::new(watcher.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+    let mut put_and_see = |value: &str| {
+        site.run(&format!("put /app/a {value} {ROOT}"));
+        lines.any(|line| line == value)
+    };
+    assert!(put_and_see("first"));
+    let killed = site.run(&format!("kill ann {ROOT}"));
+    assert!(killed.contains("Closed 1 ") && killed.contains("Ended 1 "), "{killed}");
+    assert!(put_and_see("resumed"), "the user still has the permission");
+    site.run(&format!("user revoke-role ann some {ROOT}"));
+    assert!(!put_and_see("secret"));
+    watcher.wait().expect("it ends");
+
+    let mut session = site.session(40_000).await;
+    site.run(&format!("kill digest:zoe {ROOT}"));
+    assert!(session.frame().await.is_err());
+    site.assert_fails(&format!("kill nobody {ROOT}"), "has no connection");
 }

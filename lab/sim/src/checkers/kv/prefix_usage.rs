@@ -1,4 +1,4 @@
-//! Checks that each member has the model's quotas and usage at its applied index (ADR 66). The
+//! Checks that each member has the model's quotas and usage at its applied index. The
 //! state hash leaves the usage out, so a wrong one would otherwise show only at a limit.
 //!
 //! The checker of operations verifies which writes the quotas reject.

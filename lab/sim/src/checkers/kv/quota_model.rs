@@ -1,4 +1,4 @@
-//! A minimal reference model of the quotas of prefixes (ADR 66). It keeps only the limits, and
+//! A minimal reference model of the quotas of prefixes. It keeps only the limits, and
 //! counts each usage from scratch.
 
 use std::collections::BTreeMap;

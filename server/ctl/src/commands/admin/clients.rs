@@ -1,6 +1,7 @@
 //! The commands `who`, which finds the holder of a lock, and `kill`, which stops a client.
 
 use std::ffi::OsString;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use tenure_api::pb::tenurepb::{DisconnectRequest, EndSessionRequest, Holder, HoldersRequest};
@@ -23,9 +24,11 @@ pub struct WhoArguments {
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub struct KillArguments {
-    /// Close the connections from IP, from IP:PORT, or with `local` those of Unix sockets
-    #[arg(value_name = "ADDRESS")]
-    address: Option<String>,
+    /// Close the connections from IP, from IP:PORT, with `local` those of Unix sockets, or those of
+    /// a user or ZooKeeper identity, whose watches end too. Write `user:NAME` if the name is
+    /// `local` or an address
+    #[arg(value_name = "ADDRESS OR USER")]
+    client: Option<String>,
     /// End this ZooKeeper session, and delete its ephemeral znodes
     #[arg(long, value_name = "HEXADECIMAL ID", value_parser = session_id)]
     session: Option<i64>,
@@ -100,17 +103,34 @@ pub(crate) async fn kill(options: &Options, arguments: &KillArguments) -> Result
         report.field("session", format!("{session:#x}"));
         return report.print();
     }
-    let request = DisconnectRequest { address: arguments.address.clone().unwrap_or_default() };
+    let client = arguments.client.as_deref().unwrap_or_default();
+    let request = disconnect_request(client);
     let Responses { received, completeness } =
         ask_all(options, async |mut admin: Admin| admin.disconnect(request.clone()).await).await?;
     let closed: u64 = received.iter().map(|(_, response)| response.closed).sum();
-    if closed == 0 {
+    let streams: u64 = received.iter().map(|(_, response)| response.ended_streams).sum();
+    if closed + streams == 0 {
         completeness?;
-        return Err(Failure::new(exit::ERROR, format!("{} has no connection", request.address)));
+        return Err(Failure::new(exit::ERROR, format!("{client} has no connection")));
     }
-    report.say(format!("Closed {closed} connection(s) from {}", request.address));
+    report.say(format!("Closed {closed} connection(s) from {client}"));
+    if !request.user.is_empty() {
+        report.say(format!("Ended {streams} watch stream(s)"));
+        report.say("Its clients can reconnect. `tenure user revoke-role` keeps them out.");
+        report.field("ended_streams", streams);
+    }
     report.field("closed", closed);
     report.print().and(completeness)
+}
+
+/// Interprets the argument of `kill`: anything but an address names a user.
+fn disconnect_request(client: &str) -> DisconnectRequest {
+    if client == "local" || client.parse::<IpAddr>().is_ok() || client.parse::<SocketAddr>().is_ok()
+    {
+        return DisconnectRequest { address: client.to_owned(), user: String::new() };
+    }
+    let user = client.strip_prefix("user:").unwrap_or(client).to_owned();
+    DisconnectRequest { address: String::new(), user }
 }
 
 #[cfg(test)]

@@ -52,10 +52,7 @@ impl Converter {
                 work()
             } else {
                 let permit = pool.read_permit().await.map_err(to_status)?;
-                let result = pool.run(move || {
-                    let _permit = permit;
-                    work()
-                });
+                let result = pool.run_read(permit, |_| work());
                 result.await.map_err(|_| ApiError::Stopped)?
             };
             reserved.release(bytes);

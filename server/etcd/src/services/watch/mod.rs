@@ -82,7 +82,8 @@ impl WatchServer {
         if let Err(status) = self.handle.state().await {
             return Err(refuse_stream(request.into_inner(), status).await);
         }
-        let (stream, responses) = self.handle.service.watches().open();
+        let service = self.handle.for_request(&request).service;
+        let (stream, responses) = service.watches().open(service.caller());
         let reading = serve(request, stream, self.handle.service.clone(), current_origin());
         let reader = memory_budget::spawn(reading).abort_handle();
         Ok(WatchStream::new(responses, self.handle.clone(), reader, is_compressed))
@@ -132,12 +133,13 @@ async fn read(
                 );
                 recording.set_range(&request.key, &request.range_end);
                 recording.request_bytes = create.encoded_len() as u64;
+                let authorized_at = service.users().borrow().changes();
                 if let Some(why) = denial(service, credentials, &request).await? {
                     set_error(&mut recording, &rejected(Rejection::User(why)));
                     stream.refuse(why);
                 } else {
                     recording.succeed();
-                    stream.create(request);
+                    stream.create(request, authorized_at);
                 }
             }
             Some(RequestUnion::CancelRequest(cancel)) => stream.cancel(cancel.watch_id),
@@ -151,8 +153,7 @@ async fn read(
 /// Returns the reason for which the caller may not create a watch, or `None` if there is no such
 /// reason.
 ///
-/// As in etcd, the permission is checked only when the watch is created, and a negative start
-/// revision is reported in preference to a denial.
+/// As in etcd, a negative start revision is reported in preference to a denial.
 async fn denial(
     service: &Service,
     credentials: &Credentials,

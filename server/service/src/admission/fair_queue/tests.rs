@@ -1,11 +1,13 @@
 //! Tests of fairness by cost, as used for writes, and by count, as used for the blocking pool.
 
 use super::*;
+use crate::admission::client_id::UserId;
 use crate::admission::load_shedding::PERIOD;
 use crate::admission::write_admission::{MAX_BYTES, MAX_WAIT, POLICY};
 
+/// Returns the queue for writes, without the reserve that would hide its order.
 fn writes() -> FairQueue {
-    FairQueue::new(POLICY)
+    FairQueue::new(Policy { reserve: 0, ..POLICY })
 }
 
 const LARGE: usize = 1_500_000;
@@ -139,8 +141,8 @@ async fn a_request_that_times_out_or_is_cancelled_leaves_nothing_behind() {
     drop(in_flight);
     let begun = waiter.permit.try_recv().expect("its turn");
     drop((waiter, join(&writes, from(1, 3), 1), begun));
-    let Shared { used, waiting, .. } = &*writes.0;
-    assert_eq!((used.load(SeqCst), waiting.load(SeqCst)), (0, 0));
+    assert_eq!((writes.usage().used, writes.lock().scheduler.len()), (0, 0));
+    assert!(writes.lock().tenants.is_empty());
     assert!(writes.lock().scheduler.backlog(from(1, 1)).is_none());
     assert_eq!(writes.refusals(), (Limit::Writes, 1));
 }
@@ -164,8 +166,7 @@ fn hosts_alternate_and_so_do_the_connections_of_a_host() {
             waiters.iter().position(|waiter| !waiter.permit.is_empty()).expect("one is admitted");
         let mut next = waiters.remove(at);
         permit = next.permit.try_recv().expect("it is there");
-        let Place::Scheduled(ticket) = next.place else { panic!("no request is deferred") };
-        order.push(ticket.client().connection);
+        order.push(next.ticket.client().connection);
     }
     assert_eq!(order, [1, 3, 2, 4, 1, 3, 2, 1, 1]);
 }
@@ -193,4 +194,47 @@ async fn a_full_queue_refuses() {
     drop(first);
     assert!(second.await.is_ok());
     assert_eq!(queue.usage().used, 0);
+}
+
+#[test]
+fn a_user_with_many_hosts_leaves_long_lived_permits_for_other_users() {
+    let queue = FairQueue::new(Policy::permits(Limit::Responses, 64, 1024).long_lived());
+    let of = |user, host, connection| ClientId {
+        user: Some(UserId::of(user)),
+        ..from(host, connection)
+    };
+    let _noisy: Vec<_> = (0..200)
+        .filter_map(|number| queue.try_acquire_for(of("noisy", number / 4, number.into()), 1))
+        .collect();
+    assert_eq!(queue.usage().used, 43);
+    assert!(queue.try_acquire_for(of("quiet", 0, 1000), 1).is_some());
+}
+
+#[test]
+fn a_tenant_with_little_in_flight_does_not_wait_for_the_requests_of_others() {
+    let writes = FairQueue::new(POLICY);
+    let _oversize = writes.try_acquire_for(from(1, 1), 2 * MAX_BYTES).expect("it is the only one");
+    let _waiting = join(&writes, from(1, 1), LARGE);
+    assert!(writes.try_acquire_for(from(1, 2), 2000).is_none(), "its host has enough");
+    let take_all = |host| -> Vec<_> {
+        std::iter::from_fn(|| writes.try_acquire_for(from(host, host.into()), 2000)).collect()
+    };
+    let held: Vec<_> = (2..20).map(take_all).collect();
+    assert_eq!(held[0].len(), POLICY.allowance / 2000);
+    assert_eq!(held.iter().flatten().count(), POLICY.reserve / 2000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_request_yields_only_to_its_own_host() {
+    let writes = writes();
+    let permit = writes.try_acquire_for(from(2, 1000), LARGE).expect("it is free");
+    let (mut in_flight, _others) = flood(&writes, 10, 10);
+    let mut late = Box::pin(writes.defer(permit, Instant::now()));
+    for _ in 0..2 {
+        if timeout(Duration::ZERO, &mut late).await.is_ok() {
+            return;
+        }
+        in_flight.pop();
+    }
+    panic!("the request waits for another host's backlog");
 }

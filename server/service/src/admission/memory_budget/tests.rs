@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::task::{Context, Waker};
 
 use super::*;
+use crate::admission::client_id::UserId;
 
 const MIB: usize = 1 << 20;
 
@@ -46,7 +47,58 @@ fn exhausted_budget_evicts_the_largest_connections_of_the_largest_host() {
     assert_eq!(told.iter().filter(|told| **told).count(), 1, "one is enough");
     assert!(!evicted(&honest.0) && !evicted(&other.0));
     drop((held, greedy, of_honest, of_other, honest, other));
-    assert_eq!((reserved_bytes(&all), all.lock().clients.len()), (0, 0));
+    assert_eq!((reserved_bytes(&all), all.lock().len()), (0, 0));
+}
+
+#[test]
+fn many_small_hosts_are_evicted_before_one_modest_user() {
+    for noisy_user in [Some("noisy"), None] {
+        let all = Arc::new(MemoryBudget::new(0));
+        let quiet = all.connect(Some([10, 0, 0, 1].into()));
+        quiet.0.serve(|| set_user("quiet"));
+        let _of_quiet = hold(&quiet.0, 3);
+        let noisy: Vec<_> =
+            (0..80).map(|host| all.connect(Some([10, 0, 1, host].into()))).collect();
+        let mut held = Vec::new();
+        for connection in &noisy {
+            connection.0.serve(|| noisy_user.map(set_user));
+            held.push(hold(&connection.0, 1));
+        }
+        assert!(noisy.iter().any(|connection| evicted(&connection.0)));
+        assert!(!evicted(&quiet.0));
+    }
+}
+
+fn is_disconnected(connection: &Connection) -> bool {
+    let told = std::pin::pin!(connection.0.disconnected.notified());
+    told.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+}
+
+#[test]
+fn a_user_is_disconnected_by_name_or_at_its_limit_but_a_shared_connection_is_not() {
+    let all = Arc::new(MemoryBudget::default());
+    all.limit_user_connections(2);
+    let connect = |users: &[&str]| {
+        let connection = all.connect(None);
+        for user in users {
+            connection.0.serve(|| set_user(user));
+        }
+        connection
+    };
+    let connections = [&["ann"][..], &["bob", "ann"], &["bob"], &["ann"]].map(connect);
+    assert_eq!(connections.each_ref().map(is_disconnected), [false, false, false, true]);
+    assert_eq!(all.disconnect_user("ann"), 2);
+    assert_eq!(connections.each_ref().map(is_disconnected), [true, false, false, true]);
+}
+
+#[test]
+fn each_request_of_a_connection_keeps_its_own_user() {
+    let client = client(&Arc::new(MemoryBudget::default()), 1);
+    let requests = [(); 3].map(|()| Reservation::new(client.clone()));
+    requests[0].serve(|| set_user("ann"));
+    requests[1].serve(|| set_user("bob"));
+    let users = requests.each_ref().map(|request| request.serve(ClientId::current).user);
+    assert_eq!(users, [Some(UserId::of("ann")), Some(UserId::of("bob")), None]);
 }
 
 #[test]

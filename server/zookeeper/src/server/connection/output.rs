@@ -161,12 +161,11 @@ impl Connection {
         let pool = self.server.service.pool();
         let mut out = std::mem::take(&mut self.out);
         let permit = pool.read_permit().await?;
-        let job = pool.run(move || {
+        let job = pool.run_read(permit, move |_| {
             let unfinished = (!encoder.put_short(&mut out)).then(|| {
                 encoder.put_start(&mut out);
                 encoder
             });
-            drop(permit);
             (out, unfinished)
         });
         (self.out, self.unfinished) = job.await?;

@@ -1,0 +1,71 @@
+//! The identity under which a request takes its share of queues, slots and budgets.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::net::IpAddr;
+use std::num::NonZero;
+
+/// A hash of the name of a user whom a client has proved to be.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct UserId(pub(crate) NonZero<u64>);
+
+impl UserId {
+    pub(crate) fn of(name: &str) -> UserId {
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(name);
+        UserId(NonZero::<u64>::MIN | hash)
+    }
+}
+
+/// The user, host and connection of a request, for fair queueing and memory accounting.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct ClientId {
+    /// The client's user, if the client has proved one.
+    pub user: Option<UserId>,
+    /// The client's host address; `None` for a Unix socket and for the member itself.
+    pub host: Option<IpAddr>,
+    /// The connection's number, which is unique within this process; 0 for the member itself.
+    pub connection: u64,
+}
+
+/// The unit among which capacity is divided first: a user on any host, or else a host. A name that
+/// a client merely claims does not count, so nobody can use up another user's share.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Tenant {
+    User(UserId),
+    Host(Option<IpAddr>),
+}
+
+impl ClientId {
+    pub(crate) fn tenant(self) -> Tenant {
+        self.user.map_or(Tenant::Host(self.host), Tenant::User)
+    }
+}
+
+/// The units of a resource that are in use by all clients, and by one client at each level.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Shares {
+    pub(super) all: usize,
+    pub(super) of_tenant: usize,
+    pub(super) of_host: usize,
+    pub(super) own: usize,
+}
+
+impl Shares {
+    /// Counts the shares of `client`, given the client of each unit in use.
+    pub(super) fn count(holders: &[ClientId], client: ClientId) -> Shares {
+        let of_tenant = || holders.iter().filter(|holder| holder.tenant() == client.tenant());
+        Shares {
+            all: holders.len(),
+            of_tenant: of_tenant().count(),
+            of_host: of_tenant().filter(|holder| holder.host == client.host).count(),
+            own: of_tenant().filter(|&&holder| holder == client).count(),
+        }
+    }
+
+    /// Whether the client may take one more unit of a resource that has `limit` units.
+    ///
+    /// Each level must leave units free for its siblings. So one connection gets at most a third of
+    /// the units, one host a half, and one user on any number of hosts two thirds.
+    pub(super) fn allow_more(self, limit: usize) -> bool {
+        self.of_tenant.midpoint(self.of_host) + self.own < limit.saturating_sub(self.all)
+    }
+}
