@@ -15,6 +15,8 @@ use crate::rules::Rule;
 use crate::server::{CLIENT_PORT, url};
 
 pub(super) const TTL: Duration = Duration::from_secs(5);
+/// The TTL of the lease that nobody renews. It expires when the fault has made commands wait.
+const ABANDONED_TTL: Duration = Duration::from_secs(12);
 /// The longest time by which a leader delays its timers.
 const MAX_TIMER_GRACE: Duration = Duration::from_secs(30);
 /// The time for which the outcomes of requests are counted.
@@ -51,18 +53,18 @@ impl Load {
         let mut clients = Vec::new();
         let mut leases = JoinSet::new();
         for &member in &self.members {
-            let (client, lease) = connect(cluster, member).await;
+            let (client, lease) = connect(cluster, member, TTL).await;
             leases.spawn_local(keep_alive(client.clone(), lease, until));
             clients.push(client);
         }
-        let (observer, abandoned) = connect(cluster, self.members[0]).await;
+        let (observer, abandoned) = connect(cluster, self.members[0], ABANDONED_TTL).await;
         let large_put = async {
             if let Some((member, bytes)) = self.large_put {
                 // The put outlasts its timeout, but is executed.
                 let _ = clients[member].put_padding(bytes as usize).await;
             }
         };
-        let expiry = timeout(TTL + MAX_TIMER_GRACE, await_expiry(&observer, abandoned));
+        let expiry = timeout(ABANDONED_TTL + MAX_TIMER_GRACE, await_expiry(&observer, abandoned));
         let ((), (), expiry, outcomes) =
             tokio::join!(fault, large_put, expiry, self.request(&clients));
         let renewals = leases.join_all().await;
@@ -100,7 +102,7 @@ impl Load {
 }
 
 /// Connects to a member, and returns the client with the id of a new lease.
-async fn connect(cluster: &Cluster, member: usize) -> (Client, i64) {
+async fn connect(cluster: &Cluster, member: usize, ttl: Duration) -> (Client, i64) {
     let granted = cluster.retry(async |_| {
         let host = cluster.dialer.host.clone();
         // A member closes its connections if it falls behind before the leader is replaced.
@@ -108,7 +110,7 @@ async fn connect(cluster: &Cluster, member: usize) -> (Client, i64) {
             let host = host.clone();
             async move { host.connect(&url(member, CLIENT_PORT)).await }
         });
-        let request = LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 };
+        let request = LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 };
         let lease = client.with_timeout(LeaseClient::new(client.grpc()).lease_grant(request)).await;
         Some((client, lease.ok()?.id))
     });
