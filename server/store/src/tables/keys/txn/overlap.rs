@@ -9,8 +9,7 @@
 //! is deleted up to the end of all keys. They are executed as written, one change after another,
 //! both in one revision.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::Range;
 
 use crate::tables::keys::interval::Interval;
 use crate::{Rejection, RequestOp, TxnRequest};
@@ -21,140 +20,165 @@ pub(crate) fn check(request: &TxnRequest) -> Result<(), Rejection> {
     for branch in [&request.success, &request.failure] {
         // Most branches have a single operation, which has nothing to overlap with.
         if matches!(branch[..], [RequestOp::Txn(_)] | [_, _, ..]) {
-            Footprint::from_branch(branch)?;
+            check_branch(branch)?;
         }
     }
     Ok(())
 }
 
-/// The keys that a list of operations may put, and those it may delete.
-#[derive(Default)]
-struct Footprint<'a> {
-    puts: BTreeSet<&'a [u8]>,
-    deletes: Spans,
+/// Checks one branch. A request can have 100,000 operations, and every member checks it before it
+/// applies any other entry. So keys are compared only to find their ranks among the keys of puts.
+fn check_branch(ops: &[RequestOp]) -> Result<(), Rejection> {
+    let mut flat = Flat::default();
+    flat.add_branch(ops);
+    let Flat { mut steps, mut puts, deletes } = flat;
+    if puts.is_empty() {
+        return Ok(());
+    }
+    puts.sort_unstable_by_key(|&(key, _)| key);
+    let mut keys = Vec::with_capacity(puts.len());
+    for (key, at) in puts {
+        if keys.last() != Some(&key) {
+            keys.push(key);
+        }
+        steps[at] = Step::Put(keys.len() - 1);
+    }
+    let rank = |key: &[u8]| keys.partition_point(|it| *it < key);
+    for (interval, at) in deletes {
+        let ranks = match interval {
+            Interval::Point(key) => keys.binary_search(&key).map_or(0..0, |at| at..at + 1),
+            Interval::Span(start, end) if start < end => rank(start)..rank(end),
+            // Here etcd treats the zero byte, which means "no end", as an end before all keys.
+            Interval::Span(..) | Interval::From(_) => 0..0,
+        };
+        steps[at] = Step::Delete(ranks);
+    }
+    Changes::new(keys.len()).check(&steps)
 }
 
-impl<'a> Footprint<'a> {
-    /// Collects the keys that a transaction's branch may put or delete, and fails if the branch
-    /// changes a key twice.
+/// An operation, with each key replaced by its rank.
+enum Step {
+    Put(usize),
+    Delete(Range<usize>),
+    /// A transaction. The steps of its two branches follow, and these are their numbers.
+    Txn {
+        success: usize,
+        failure: usize,
+    },
+}
+
+/// The steps of a branch before their ranks are known, and the keys of each step by its position.
+#[derive(Default)]
+struct Flat<'a> {
+    steps: Vec<Step>,
+    puts: Vec<(&'a [u8], usize)>,
+    deletes: Vec<(Interval<'a>, usize)>,
+}
+
+impl<'a> Flat<'a> {
+    /// Appends the steps of a branch in etcd's order: deletes, nested transactions, puts.
     ///
-    /// The operations are added in etcd's order: deletes, nested transactions, puts. A put must not
-    /// overlap anything that was added before it, while a delete may overlap any put; so the order
+    /// A put must not overlap an earlier step, while a delete may overlap any put. So the order
     /// determines which cases are not detected.
-    fn from_branch(ops: &'a [RequestOp]) -> Result<Self, Rejection> {
-        let mut all = Self::default();
+    fn add_branch(&mut self, ops: &'a [RequestOp]) {
         for op in ops {
             if let RequestOp::DeleteRange(request) = op {
-                all.deletes.insert(&Interval::parse(&request.key, &request.range_end));
+                let interval = Interval::parse(&request.key, &request.range_end);
+                self.deletes.push((interval, self.steps.len()));
+                self.steps.push(Step::Delete(0..0));
             }
         }
         for op in ops {
             if let RequestOp::Txn(request) = op {
-                let success = Self::from_branch(&request.success)?;
-                all = all.then(success.or(Self::from_branch(&request.failure)?))?;
+                let at = self.steps.len();
+                self.steps.push(Step::Txn { success: 0, failure: 0 });
+                self.add_branch(&request.success);
+                let middle = self.steps.len();
+                self.add_branch(&request.failure);
+                let failure = self.steps.len() - middle;
+                self.steps[at] = Step::Txn { success: middle - at - 1, failure };
             }
         }
         for op in ops {
-            if let RequestOp::Put(request) = op
-                && (all.deletes.contains(&request.key) || !all.puts.insert(&request.key))
-            {
-                return Err(Rejection::DuplicateKey);
+            if let RequestOp::Put(request) = op {
+                self.puts.push((&request.key, self.steps.len()));
+                self.steps.push(Step::Put(0));
             }
         }
-        Ok(all)
-    }
-
-    /// Combines the keys that two operations may put or delete, where both operations are executed.
-    /// Fails if `later` puts a key that `self` changes.
-    fn then(self, later: Self) -> Result<Self, Rejection> {
-        let (many, few) = larger_first(&self.puts, &later.puts, |puts| puts.len());
-        if few.iter().any(|key| many.contains(key)) || self.deletes.meets(&later.puts) {
-            return Err(Rejection::DuplicateKey);
-        }
-        Ok(self.or(later))
-    }
-
-    /// Combines the keys that two branches may put or delete, where only one branch is executed.
-    /// The smaller set is moved into the larger one, so that each key is moved only a logarithmic
-    /// number of times, however transactions are nested.
-    fn or(self, other: Self) -> Self {
-        let (mut puts, fewer_puts) = larger_first(self.puts, other.puts, BTreeSet::len);
-        puts.extend(fewer_puts);
-        let (mut deletes, fewer_deletes) = larger_first(self.deletes, other.deletes, Spans::len);
-        fewer_deletes.0.into_iter().for_each(|(start, end)| deletes.insert_span(start, end));
-        Self { puts, deletes }
     }
 }
 
-fn larger_first<T>(a: T, b: T, len: impl Fn(&T) -> usize) -> (T, T) {
-    if len(&a) < len(&b) { (b, a) } else { (a, b) }
-}
+/// The number of earlier steps that may change each key: a Fenwick tree of the differences between
+/// neighbouring ranks.
+struct Changes(Vec<i32>);
 
-/// A set of keys as non-overlapping spans: a map from each span's start (inclusive) to its end
-/// (exclusive).
-#[derive(Default)]
-struct Spans(BTreeMap<Vec<u8>, Vec<u8>>);
-
-impl Spans {
-    fn len(&self) -> usize {
-        self.0.len()
+impl Changes {
+    fn new(keys: usize) -> Changes {
+        Changes(vec![0; keys])
     }
 
-    fn insert(&mut self, interval: &Interval<'_>) {
-        match interval {
-            // There is no key between a key and the same key with a zero byte appended.
-            Interval::Point(only) => self.insert_span(only.to_vec(), [only, &[0_u8][..]].concat()),
-            Interval::Span(start, end) if start < end => {
-                self.insert_span(start.to_vec(), end.to_vec());
-            }
-            // Here etcd treats the zero byte, which means "no end", as an end before all keys.
-            Interval::Span(..) | Interval::From(_) => {}
-        }
-    }
-
-    /// Adds a span, and merges it with those that it overlaps. A span that stays is extended in
-    /// place, because its keys may be far longer than those of the new span.
-    fn insert_span(&mut self, start: Vec<u8>, mut end: Vec<u8>) {
-        while let Some(later) = self.first_that_begins_between(&start, &end) {
-            end = end.max(self.0.remove(&later).expect("it was just found"));
-        }
-        let up_to_start = (Bound::Unbounded, Bound::Included(&start[..]));
-        match self.0.range_mut::<[u8], _>(up_to_start).next_back() {
-            Some((_, earlier_end)) if *earlier_end > start => {
-                if *earlier_end < end {
-                    *earlier_end = end;
+    /// Adds the changes of `steps`, and fails if one of them puts a key that is already changed.
+    fn check(&mut self, mut steps: &[Step]) -> Result<(), Rejection> {
+        while let Some(step) = steps.split_off_first() {
+            match *step {
+                Step::Put(rank) if self.count(rank) > 0 => return Err(Rejection::DuplicateKey),
+                Step::Put(_) | Step::Delete(_) => self.add(step, 1),
+                Step::Txn { success, failure } => {
+                    let (both, rest) = steps.split_at(success + failure);
+                    let (success, failure) = both.split_at(success);
+                    self.check_either(success, failure)?;
+                    steps = rest;
                 }
             }
-            _ => drop(self.0.insert(start, end)),
+        }
+        Ok(())
+    }
+
+    /// Checks two branches of which only one is executed. The shorter one is removed while the
+    /// other is checked, so a step is removed only a logarithmic number of times at any depth.
+    fn check_either(&mut self, one: &[Step], other: &[Step]) -> Result<(), Rejection> {
+        let (shorter, longer) = if one.len() < other.len() { (one, other) } else { (other, one) };
+        self.check(shorter)?;
+        shorter.iter().for_each(|step| self.add(step, -1));
+        self.check(longer)?;
+        shorter.iter().for_each(|step| self.add(step, 1));
+        Ok(())
+    }
+
+    fn add(&mut self, step: &Step, amount: i32) {
+        let (start, end) = match step {
+            Step::Put(rank) => (*rank, rank + 1),
+            Step::Delete(ranks) if !ranks.is_empty() => (ranks.start, ranks.end),
+            Step::Delete(_) | Step::Txn { .. } => return,
+        };
+        self.add_from(start, amount);
+        self.add_from(end, -amount);
+    }
+
+    fn add_from(&mut self, mut rank: usize, amount: i32) {
+        while let Some(sum) = self.0.get_mut(rank) {
+            *sum += amount;
+            rank |= rank + 1;
         }
     }
 
-    fn first_that_begins_between(&self, start: &[u8], end: &[u8]) -> Option<Vec<u8>> {
-        let after = (Bound::Excluded(start), Bound::Unbounded);
-        let (first, _) = self.0.range::<[u8], _>(after).next()?;
-        (first[..] < *end).then(|| first.clone())
-    }
-
-    fn contains(&self, key: &[u8]) -> bool {
-        let span = self.0.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
-        span.is_some_and(|(_, end)| key < end.as_slice())
-    }
-
-    /// Whether one of the keys is in one of the spans; looks up the smaller set in the larger one.
-    fn meets(&self, keys: &BTreeSet<&[u8]>) -> bool {
-        if keys.len() < self.len() {
-            return keys.iter().any(|key| self.contains(key));
+    fn count(&self, rank: usize) -> i32 {
+        let mut count = 0;
+        let mut end = rank + 1;
+        while end > 0 {
+            count += self.0[end - 1];
+            end &= end - 1;
         }
-        self.0.iter().any(|(start, end)| {
-            let span = (Bound::Included(start.as_slice()), Bound::Excluded(end.as_slice()));
-            keys.range::<[u8], _>(span).next().is_some()
-        })
+        count
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::select;
 
     use super::*;
     use crate::{DeleteRangeRequest, PutRequest};
@@ -173,18 +197,59 @@ mod tests {
 
     const REFUSED: Result<(), Rejection> = Err(Rejection::DuplicateKey);
 
-    #[test]
-    fn overlapping_spans_are_merged() {
-        let mut spans = Spans::default();
-        for (key, end) in
-            [("d", "f"), ("a", "c"), ("h", ""), ("b", "e"), ("x", "w"), ("q", "\0"), ("r", "s")]
-        {
-            spans.insert(&Interval::parse(key.as_bytes(), end.as_bytes()));
+    /// Returns all puts and deletes of a branch, or `None` if the branch is invalid. This compares
+    /// each put with each earlier change, as etcd does.
+    fn changes_of(ops: &[RequestOp]) -> Option<Vec<&RequestOp>> {
+        let overlaps = |earlier: &RequestOp, later: &RequestOp| match (earlier, later) {
+            (RequestOp::Put(earlier), RequestOp::Put(put)) => earlier.key == put.key,
+            (RequestOp::DeleteRange(delete), RequestOp::Put(put)) => match &delete.range_end[..] {
+                [] => delete.key == put.key,
+                end => delete.key <= put.key && put.key[..] < *end,
+            },
+            _ => false,
+        };
+        let mut ordered: Vec<_> = ops.iter().collect();
+        ordered.sort_by_key(|op| match op {
+            RequestOp::DeleteRange(_) => 0,
+            RequestOp::Txn(_) => 1,
+            _ => 2,
+        });
+        let mut all: Vec<&RequestOp> = Vec::new();
+        for op in ordered {
+            let later = match op {
+                RequestOp::Txn(it) => [changes_of(&it.success)?, changes_of(&it.failure)?].concat(),
+                op => vec![op],
+            };
+            if all.iter().any(|earlier| later.iter().any(|later| overlaps(earlier, later))) {
+                return None;
+            }
+            all.extend(later);
         }
-        let expected: [(&[u8], &[u8]); 3] = [(b"a", b"f"), (b"h", b"h\0"), (b"r", b"s")];
-        let spans: Vec<_> =
-            spans.0.iter().map(|(start, end)| (start.as_slice(), end.as_slice())).collect();
-        assert_eq!(spans, expected);
+        Some(all)
+    }
+
+    fn operations() -> impl Strategy<Value = RequestOp> {
+        const KEYS: [&str; 10] = ["a", "a\0", "aa", "b", "c", "d", "e", "f", "g", "h"];
+        let ends = select(vec!["", "", "\0", "a\0", "b", "d", "f", "z"]);
+        let deletes = (select(&KEYS[..]), ends).prop_map(|(key, end)| {
+            let request =
+                DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false };
+            RequestOp::DeleteRange(request)
+        });
+        prop_oneof![select(&KEYS[..]).prop_map(put), deletes].prop_recursive(4, 24, 2, |op| {
+            let branches = (vec(op.clone(), 0..3), vec(op, 0..3));
+            branches.prop_map(|(success, failure)| inner(success, failure))
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(4096))]
+
+        #[test]
+        fn the_check_agrees_with_a_comparison_of_all_pairs(ops in vec(operations(), 0..4)) {
+            let is_valid = changes_of(&ops).is_some();
+            prop_assert_eq!(check_ops(ops).is_ok(), is_valid);
+        }
     }
 
     /// Checks that the overlap check is not quadratic: comparing each put with each deleted range
