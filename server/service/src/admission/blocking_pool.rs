@@ -20,10 +20,10 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use tenure_runtime::Host;
 use tokio::sync::oneshot;
 
+use super::cpu_time::cpu_time;
 use super::fair_queue::{FairQueue, Permit, Policy};
 use crate::error::{Error, Limit};
 
@@ -331,11 +331,6 @@ fn lower_priority(niceness: i32) {
     if cfg!(target_os = "linux") {
         let _ = rustix::process::nice(niceness);
     }
-}
-
-/// The CPU time that the current thread has consumed.
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 fn serve(queue: &Mutex<mpsc::Receiver<Work>>, niceness: i32) {
