@@ -18,6 +18,7 @@
 //! therefore has a whole timeout left, and a partitioned member stops responding, even to pings.
 //! While the disks stall, a [`Renewal`] gives the same guarantee without a disk write.
 
+mod ancestors;
 mod event_log;
 mod processor;
 mod reads;

@@ -2,6 +2,7 @@
 
 mod events;
 mod pings;
+mod queue;
 mod renewal;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,9 +15,9 @@ use tenure_store::znodes::{
     Write, grace_us, read_ahead,
 };
 
+use self::queue::NextBatch;
 pub use self::renewal::Renewal;
 use super::event_log::{Backlog, EventLog, EventSet};
-use super::reads::ReadContext;
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
 use super::watches::Watches;
 
@@ -25,9 +26,6 @@ const READ_AHEAD: usize = 128;
 /// The total size at which no more of a connection's requests are added to one log entry. The last
 /// request may take the total beyond this size.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-/// Backpressure limit: a connection's requests are not served while this many bytes of its
-/// responses wait for `Processor::take_output`.
-const MAX_OUTPUT_BYTES: usize = 1 << 20;
 /// The size of the watch events after which `Processor::take_output` leaves the rest for later.
 const MAX_TAKEN_EVENT_BYTES: usize = 64 << 10;
 /// Number of watched paths of a closed connection that are removed in one step, which takes about a
@@ -49,6 +47,9 @@ struct InFlight {
     /// The number of requests that this log entry covers and that have no response yet. They are at
     /// the front of the connection's queue.
     requests: usize,
+    /// The number of reads at the end of the entry that take too long to be served while the entry
+    /// is processed. The connection's own task serves them afterwards.
+    deferred_reads: usize,
     /// The local time at which the entry was proposed. The leader assigns the entry's timestamp
     /// later, so this is a lower bound on when the entry renews the session.
     since: Time,
@@ -68,10 +69,15 @@ struct Connection<T> {
     queued_bytes: usize,
     max_batch_bytes: usize,
     in_flight: Option<InFlight>,
+    /// The number of reads at the front of the queue whose entry has been applied. They need no
+    /// further entry, whenever they are served.
+    synced_reads: usize,
     /// The time at which the latest confirmed renewal of the session was proposed.
     renewed_at: Time,
     /// The time until which the only queued request, a ping, waits for those of other sessions.
     ping_due: Option<Time>,
+    /// The time at which the oldest request was left unfinished, to be continued by the next poll.
+    interrupted_at: Option<Time>,
     /// The responses, each with the position in the event log before which all events precede it.
     output: VecDeque<(u64, Output<T>)>,
     output_bytes: usize,
@@ -200,7 +206,7 @@ impl<T> Processor<T> {
                 requests: connection.queue.len(),
                 request_bytes: connection.queued_bytes,
                 watch_bytes: self.watches.bytes_of(id),
-                poll_at: connection.ping_due,
+                poll_at: connection.ping_due.or(connection.interrupted_at),
                 is_closed: connection.is_closed,
             },
         )
@@ -227,15 +233,19 @@ impl<T> Processor<T> {
         connect: Connect,
         identities: Arc<[Identity]>,
     ) -> TreeCommand {
+        let handshake =
+            InFlight { requests: 0, deferred_reads: 0, since: now, time_ms: 0, has_writes: true };
         let connection = Connection {
             session: None,
             identities,
             queue: VecDeque::new(),
             queued_bytes: 0,
             max_batch_bytes: MAX_BATCH_BYTES,
-            in_flight: Some(InFlight { requests: 0, since: now, time_ms: 0, has_writes: true }),
+            in_flight: Some(handshake),
+            synced_reads: 0,
             renewed_at: now,
             ping_due: None,
+            interrupted_at: None,
             output: VecDeque::new(),
             output_bytes: 0,
             pinned: Default::default(),
@@ -293,33 +303,37 @@ impl<T> Processor<T> {
             age_us < grace_us && pending.request.is_local(self.linearizable_reads)
         };
         let mut has_served = false;
+        connection.interrupted_at = None;
         // Reads at the front of the queue are ordered before the writes in flight, so they need not
         // wait for the entry, even if it has a barrier for them.
-        while connection.output_bytes < MAX_OUTPUT_BYTES
-            && connection.queue.front().is_some_and(is_local)
+        while connection.can_serve()
+            && (connection.synced_reads > 0 || is_local(&connection.queue[0]))
         {
             let identities = connection.queue[0].identities.clone();
-            connection.serve_read(
+            let is_finished = connection.serve_read(
                 id,
                 self.events.end(),
                 &self.tree,
                 &mut self.watches,
                 &mut Access::new(&identities),
             );
+            connection.interrupted_at = (!is_finished).then_some(now);
             has_served = true;
         }
         // Renew the session of an active reader ahead of time, so that its reads never have to
         // wait.
         let needs_renewal = has_served && age_us >= grace_us / 2;
-        let has_work = !connection.queue.is_empty() && connection.output_bytes < MAX_OUTPUT_BYTES;
+        let has_work = connection.can_serve();
         let is_deferred = connection.defer_ping(now, session);
         if is_deferred || connection.in_flight.is_some() || !has_work && !needs_renewal {
             return None;
         }
-        let (writes, requests, bytes) =
-            connection.next_batch(if has_work { connection.max_batch_bytes } else { 0 });
+        let max_bytes = if has_work { connection.max_batch_bytes } else { 0 };
+        let NextBatch { writes, requests, deferred_reads, bytes } =
+            connection.next_batch(&self.tree, max_bytes);
         let has_writes = writes.iter().any(|write| !matches!(write, Write::Barrier));
-        connection.in_flight = Some(InFlight { requests, since: now, time_ms, has_writes });
+        connection.in_flight =
+            Some(InFlight { requests, deferred_reads, since: now, time_ms, has_writes });
         let identities = match connection.queue.front() {
             Some(first) if has_writes => first.identities.to_vec(),
             _ => Vec::new(),
@@ -396,6 +410,7 @@ impl<T> Processor<T> {
         };
         connection.is_closed = true;
         connection.ping_due = None;
+        connection.interrupted_at = None;
         connection.queue = VecDeque::new();
         connection.queued_bytes = 0;
         if let Some(session) = connection.session {
@@ -500,6 +515,7 @@ impl<T> Processor<T> {
         };
         if let Some(in_flight) = connection.in_flight.take() {
             connection.renewed_at = connection.renewed_at.max(in_flight.since);
+            connection.synced_reads += in_flight.requests.min(in_flight.deferred_reads);
         }
         self.ready.insert(id);
     }
@@ -534,7 +550,7 @@ impl<T> Processor<T> {
                 );
             }
             Effect::Barrier(tree) => {
-                while connection.in_flight.is_some_and(|it| it.requests > 0)
+                while connection.in_flight.is_some_and(|it| it.requests > it.deferred_reads)
                     && matches!(connection.queue[0].request, Request::Read(_))
                 {
                     connection.serve_read(id, position, tree, &mut self.watches, access);
@@ -542,79 +558,5 @@ impl<T> Processor<T> {
             }
             Effect::Changed(_) | Effect::Ended(_) | Effect::OverQuota(_) => {}
         }
-    }
-}
-
-impl<T> Connection<T> {
-    /// Queues `output` behind the events below `position`.
-    fn send(&mut self, position: u64, output: Output<T>) {
-        self.output_bytes += output.cost_bytes();
-        self.pinned[0].bytes += output.pinned_bytes();
-        self.output.push_back((position, output));
-    }
-
-    fn pop(&mut self) -> Pending<T> {
-        if let Some(in_flight) = &mut self.in_flight {
-            in_flight.requests = in_flight.requests.saturating_sub(1);
-        }
-        let pending = self.queue.pop_front().expect("a response has a request");
-        self.queued_bytes -= pending.bytes;
-        pending
-    }
-
-    /// Serves the request at the front of the queue, which must be a read.
-    fn serve_read(
-        &mut self,
-        id: u64,
-        position: u64,
-        tree: &Arc<Tree>,
-        watches: &mut Watches,
-        access: &mut Access<'_>,
-    ) {
-        let Pending { tag, request: Request::Read(read), bytes, .. } = self.pop() else {
-            unreachable!("the oldest request is a read")
-        };
-        // Count the request's size as output, because its tag may hold the body of the response.
-        self.output_bytes += bytes;
-        let session = self.session.map_or(0, |session| session.id);
-        let checked_bytes = access.checked_bytes();
-        let mut reading =
-            ReadContext { tree, watches, connection: id, session, access, missed: Vec::new() };
-        let result = reading.serve(read);
-        self.output_bytes += reading.access.checked_bytes() - checked_bytes;
-        for (event, path) in reading.missed {
-            self.send(position, Output::Event { zxid: -1, event, path });
-        }
-        self.send(position, Output::Response { tag, zxid: tree.zxid(), result });
-    }
-
-    /// Moves the writes of the oldest requests into a list for one log entry. Each run of reads is
-    /// represented by a `Write::Barrier`, which marks the point at which the reads are served.
-    /// Returns the list, the number of requests that it covers, and their size in bytes.
-    fn next_batch(&mut self, max_bytes: usize) -> (Vec<Write>, usize, usize) {
-        let mut writes = Vec::new();
-        let mut requests = 0;
-        let mut bytes = 0;
-        let Some(identities) = self.queue.front().map(|first| first.identities.clone()) else {
-            return (writes, 0, 0);
-        };
-        for pending in self
-            .queue
-            .iter_mut()
-            .take_while(|pending| Arc::ptr_eq(&pending.identities, &identities))
-        {
-            // A new quota ends the batch, so that one entry takes at most one pass over the tree.
-            if bytes >= max_bytes || writes.last().is_some_and(Write::may_add_quota) {
-                break;
-            }
-            requests += 1;
-            bytes += pending.bytes;
-            match &mut pending.request {
-                Request::Write(write) => writes.push(std::mem::replace(write, Write::Barrier)),
-                Request::Read(_) if matches!(writes.last(), Some(Write::Barrier)) => {}
-                Request::Read(_) => writes.push(Write::Barrier),
-            }
-        }
-        (writes, requests, bytes)
     }
 }

@@ -8,6 +8,15 @@ use tenure_store::znodes::{Access, Code, EventType, MAX_CHECKED_ACL_BYTES, Node,
 use super::request::{Read, Response, SetWatches};
 use super::watches::{WatchKinds, Watches};
 
+/// The number of watches that are restored in one step, which takes a few milliseconds.
+const RESTORED_WATCHES: usize = 4 << 10;
+/// The size of the checked ACLs that ends a step of restoring watches.
+const RESTORED_ACL_BYTES: usize = 256 << 10;
+
+/// A function that finds the event which a watch has missed, from the watch's znode and the last
+/// zxid that the client has seen.
+type MissedEvent = fn(Option<&Node>, i64) -> Option<EventType>;
+
 /// The context in which one read is served.
 pub(super) struct ReadContext<'a, 'b> {
     pub(super) tree: &'a Arc<Tree>,
@@ -20,6 +29,7 @@ pub(super) struct ReadContext<'a, 'b> {
 }
 
 impl ReadContext<'_, '_> {
+    /// Serves a read. [`Self::restore_watches`] must have finished a `SetWatches`.
     pub(super) fn serve(&mut self, read: Read) -> Result<Response, Code> {
         Ok(match read {
             Read::Exists { path, watch } => {
@@ -59,6 +69,9 @@ impl ReadContext<'_, '_> {
                 Response::Results(reads.into_iter().map(serve).collect())
             }
             Read::AddWatch { path, kind } => {
+                if !Watches::supports(&path, kind) {
+                    return Err(Code::BadArguments);
+                }
                 self.watch_if(true, &path, kind);
                 Response::Empty
             }
@@ -71,11 +84,7 @@ impl ReadContext<'_, '_> {
                 }
                 Response::Empty
             }
-            Read::SetWatches(watches) => {
-                self.set_watches(*watches);
-                Response::Empty
-            }
-            Read::Sync | Read::Ping => Response::Empty,
+            Read::SetWatches(_) | Read::Sync | Read::Ping => Response::Empty,
             Read::Reply(result) => result.map(|()| Response::Empty)?,
         })
     }
@@ -95,52 +104,58 @@ impl ReadContext<'_, '_> {
         }
     }
 
-    /// Restores the watches of a client that has reconnected.
+    /// Restores some of the watches of a client that has reconnected, and removes them from
+    /// `watches`. Returns whether it has finished.
     ///
     /// A one-shot watch whose znode has changed since `zxid` triggers immediately. Persistent and
-    /// recursive watches do not report missed events.
-    fn set_watches(
-        &mut self,
-        SetWatches { zxid, data, exist, child, persistent, recursive }: SetWatches,
-    ) {
-        for path in data {
-            let changed =
-                |node: &Node| (node.stat().mzxid > zxid).then_some(EventType::DataChanged);
-            self.resume(
-                self.tree.get(&path).map_or(Some(EventType::Deleted), changed),
-                path,
-                WatchKinds::DATA,
-            );
-        }
-        for path in exist {
-            self.resume(self.tree.get(&path).map(|_| EventType::Created), path, WatchKinds::DATA);
-        }
-        for path in child {
-            let changed =
-                |node: &Node| (node.stat().pzxid > zxid).then_some(EventType::ChildrenChanged);
-            self.resume(
-                self.tree.get(&path).map_or(Some(EventType::Deleted), changed),
-                path,
-                WatchKinds::CHILD,
-            );
-        }
-        for (paths, kind) in
-            [(persistent, WatchKinds::PERSISTENT), (recursive, WatchKinds::RECURSIVE)]
-        {
-            for path in paths {
-                self.resume(None, path, kind);
+    /// recursive watches do not report missed events. The tree may change between two steps, as it
+    /// does when a client divides its watches among several requests.
+    pub(super) fn restore_watches(&mut self, watches: &mut SetWatches) -> Result<bool, Code> {
+        let SetWatches { zxid, data, exist, child, persistent, recursive } = watches;
+        let lists: [(_, _, MissedEvent); 5] = [
+            (data, WatchKinds::DATA, missed_change),
+            (exist, WatchKinds::DATA, |node, _| node.map(|_| EventType::Created)),
+            (child, WatchKinds::CHILD, missed_change_of_children),
+            (persistent, WatchKinds::PERSISTENT, |_, _| None),
+            (recursive, WatchKinds::RECURSIVE, |_, _| None),
+        ];
+        let max_checked_bytes = self.access.checked_bytes() + RESTORED_ACL_BYTES;
+        let mut restored = 0;
+        for (paths, kind, missed) in lists {
+            for (at, path) in paths.iter().enumerate() {
+                if restored == RESTORED_WATCHES || self.access.checked_bytes() > max_checked_bytes {
+                    paths.drain(..at);
+                    return Ok(false);
+                }
+                if !Watches::supports(path, kind) {
+                    return Err(Code::BadArguments);
+                }
+                self.resume(missed(self.tree.get(path), *zxid), path, kind);
+                restored += 1;
             }
+            paths.clear();
         }
+        Ok(true)
     }
 
-    fn resume(&mut self, missed: Option<EventType>, path: Bytes, kind: WatchKinds) {
+    fn resume(&mut self, missed: Option<EventType>, path: &Bytes, kind: WatchKinds) {
         match missed {
-            None => self.watches.add(self.connection, &path, kind),
+            None => self.watches.add(self.connection, path, kind),
             Some(event) => {
-                if self.tree.get(&path).is_none_or(|node| self.access.permits(node, perms::READ)) {
-                    self.missed.push((event, path));
+                if self.tree.get(path).is_none_or(|node| self.access.permits(node, perms::READ)) {
+                    self.missed.push((event, path.clone()));
                 }
             }
         }
     }
+}
+
+fn missed_change(node: Option<&Node>, zxid: i64) -> Option<EventType> {
+    let Some(node) = node else { return Some(EventType::Deleted) };
+    (node.stat().mzxid > zxid).then_some(EventType::DataChanged)
+}
+
+fn missed_change_of_children(node: Option<&Node>, zxid: i64) -> Option<EventType> {
+    let Some(node) = node else { return Some(EventType::Deleted) };
+    (node.stat().pzxid > zxid).then_some(EventType::ChildrenChanged)
 }

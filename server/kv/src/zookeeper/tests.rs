@@ -119,7 +119,7 @@ fn an_acl_denies_only_the_events_of_its_own_znodes() {
 #[test]
 fn events_that_an_acl_denies_count_as_work() {
     let mut member = Member::new();
-    member.create("/a", Acl::new(vec![AclEntry { perms: perms::WRITE, ..AclEntry::OPEN }; 2_000]));
+    member.create("/a", Acl::new(vec![AclEntry { perms: perms::WRITE, ..AclEntry::OPEN }; 20_000]));
     for id in 3..300 {
         member.connect(id);
         member.watch_all(id);
@@ -127,6 +127,25 @@ fn events_that_an_acl_denies_count_as_work() {
     member.call(WRITER, Request::Write(Write::Multi(vec![set_data("/a"); 200])));
     assert!(!member.processor.take_slow_watchers().is_empty());
     assert!(!member.processor.usage(WRITER).is_closed);
+}
+
+#[test]
+fn watchers_whose_events_take_too_long_to_match_are_closed() {
+    let mut member = Member::new();
+    let paths: Vec<_> = (0..64).map(|number| format!("/{number}")).collect();
+    paths.iter().for_each(|path| member.create(path, Acl::default()));
+    member.watch_all(WATCHER);
+    for id in 3..103 {
+        member.connect(id);
+        for path in &paths {
+            let watch = Read::AddWatch { path: path.clone().into(), kind: WatchKinds::PERSISTENT };
+            member.call(id, Request::Read(watch));
+        }
+    }
+    let changes = paths.iter().cycle().take(22_000).map(|path| set_data(path)).collect();
+    member.call(WRITER, Request::Write(Write::Multi(changes)));
+    assert!(!member.processor.take_slow_watchers().is_empty());
+    assert_eq!(member.events(WATCHER).len(), 22_000);
 }
 
 #[test]
@@ -235,4 +254,41 @@ fn lone_pings_are_proposed_together_but_delay_no_other_request() {
     assert!(due < Time(1_500_000));
     assert!([1, 2].into_iter().all(|id| member.processor.poll(id, due.after(1), 0).is_some()));
     assert!((1..=3).all(|id| member.processor.usage(id).poll_at.is_none()));
+}
+
+#[test]
+fn many_watches_are_restored_in_steps_before_the_next_response() {
+    let mut member = Member::new();
+    member.processor.take_output(WATCHER);
+    let exist = (0..10_000).map(|number| format!("/{number}").into()).collect();
+    let watches = SetWatches { exist, data: vec!["/gone".into()], ..SetWatches::default() };
+    member.processor.push(WATCHER, (), Request::Read(Read::SetWatches(watches.into())), 0);
+    member.processor.push(WATCHER, (), Request::Read(Read::Ping), 0);
+    for (watches, outputs, is_due) in [(4_095, 1, true), (8_191, 0, true), (10_000, 2, false)] {
+        assert!(member.processor.poll(WATCHER, Time(0), 0).is_none());
+        assert_eq!(member.processor.watch_count(), watches);
+        assert_eq!(member.processor.take_output(WATCHER).len(), outputs);
+        assert_eq!(member.processor.usage(WATCHER).poll_at.is_some(), is_due);
+    }
+}
+
+#[test]
+fn costly_reads_are_served_after_their_entry_and_before_later_writes() {
+    let get = |path: &'static str| Read::GetData { path: path.into(), watch: false };
+    for costly in [get("/guarded"), Read::Multi(vec![get("/")])] {
+        let mut member = Member::new();
+        member.create("/guarded", Acl::new(vec![AclEntry::OPEN; 10_000]));
+        let write = || Request::Write(Write::One(set_data("/")));
+        for request in [write(), Request::Read(costly), Request::Read(Read::Sync), write()] {
+            member.processor.push(WRITER, (), request, 0);
+        }
+        let (first, _) = member.processor.poll(WRITER, Time(0), 0).expect("a batch");
+        member.apply(first);
+        assert_eq!(member.processor.take_output(WRITER).len(), 1);
+        // The reads need no further entry, even if the first has taken very long.
+        let (second, _) = member.processor.poll(WRITER, Time(3_900_000), 1).expect("a batch");
+        assert_eq!(member.processor.take_output(WRITER).len(), 2);
+        member.apply(second);
+        assert_eq!(member.processor.take_output(WRITER).len(), 1);
+    }
 }

@@ -5,8 +5,9 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tenure_store::znodes::{EventType, parent_path};
+use tenure_store::znodes::EventType;
 
+use super::ancestors::Ancestors;
 use super::event_log::EventSet;
 
 /// Estimated memory overhead of a watch, excluding its path.
@@ -61,9 +62,7 @@ pub(super) struct Watches {
     by_path: BTreeMap<Arc<[u8]>, PathWatches>,
     by_connection: BTreeMap<u64, ConnectionWatches>,
     count: usize,
-    /// The number of recursive watches. While it is zero, a change needs no lookup of the znode's
-    /// ancestors.
-    recursive: usize,
+    ancestors: Ancestors,
     /// The events that are marked and not fired yet, for each watched path and each kind of watch.
     marked: BTreeMap<Arc<[u8]>, [EventSet; 4]>,
 }
@@ -94,6 +93,11 @@ impl Watches {
         self.kinds(connection, path) & kinds.0 != 0
     }
 
+    /// Whether a watch of this kind can be set on `path`.
+    pub(super) fn supports(path: &[u8], kind: WatchKinds) -> bool {
+        kind != WatchKinds::RECURSIVE || Ancestors::supports(path)
+    }
+
     pub(super) fn add(&mut self, connection: u64, path: &[u8], kind: WatchKinds) {
         self.update(connection, path.into(), |before| before | kind.0);
     }
@@ -121,11 +125,8 @@ impl Watches {
     pub(super) fn mark(&mut self, path: &[u8], kind: EventType, event: EventSet) -> bool {
         let triggered = WatchKinds::triggered_by(kind);
         let mut is_watched = self.mark_path(path, triggered, event);
-        let mut below = path;
-        while self.recursive > 0 && triggered & WatchKinds::RECURSIVE.0 != 0 && below != b"/" {
-            let Some(ancestor) = parent_path(below) else { break };
-            is_watched |= self.mark_path(ancestor, WatchKinds::RECURSIVE.0, event);
-            below = ancestor;
+        if triggered & WatchKinds::RECURSIVE.0 != 0 {
+            is_watched |= self.ancestors.mark(path, event);
         }
         is_watched
     }
@@ -141,9 +142,14 @@ impl Watches {
     }
 
     /// Returns the marked events of each connection, and removes the one-shot watches that they
-    /// trigger. A connection appears once for each of its watched paths that matches.
+    /// trigger. A connection appears for each of its watched paths that matches.
     pub(super) fn fire(&mut self) -> Vec<(u64, EventSet)> {
         let mut fired = Vec::new();
+        for (path, events) in self.ancestors.take_marked() {
+            let watchers = self.by_path[&path].watchers.iter().rev();
+            let recursive = watchers.filter(|(_, kinds)| kinds & WatchKinds::RECURSIVE.0 != 0);
+            fired.extend(recursive.map(|&(connection, _)| (connection, events)));
+        }
         for (path, by_kind) in std::mem::take(&mut self.marked) {
             for (connection, kinds) in self.by_path[&path].watchers.clone().into_iter().rev() {
                 let mut events = 0;
@@ -190,12 +196,18 @@ impl Watches {
         if before == kinds {
             return;
         }
-        let is_recursive = |kinds: u8| usize::from(kinds & WatchKinds::RECURSIVE.0 != 0);
         self.count = self.count + kinds.count_ones() as usize - before.count_ones() as usize;
-        self.recursive = self.recursive + is_recursive(kinds) - is_recursive(before);
         for (bit, count) in counts.iter_mut().enumerate() {
             *count = *count + u32::from(kinds >> bit & 1) - u32::from(before >> bit & 1);
         }
+        if (before ^ kinds) & WatchKinds::RECURSIVE.0 != 0 {
+            match counts[WatchKinds::RECURSIVE.0.ilog2() as usize] {
+                0 => self.ancestors.remove(&path),
+                _ => self.ancestors.insert(&path),
+            }
+        }
+        let own = self.by_connection.entry(connection).or_default();
+        own.bytes = own.bytes + watch_bytes(&path, kinds) - watch_bytes(&path, before);
         match position {
             Ok(at) if kinds != 0 => watchers[at].1 = kinds,
             Ok(at) => {
@@ -203,18 +215,24 @@ impl Watches {
                 if watchers.is_empty() {
                     entry.remove();
                 }
-                if let Some(own) = self.by_connection.get_mut(&connection) {
-                    own.paths.remove(&path);
-                    own.bytes -= WATCH_BYTES + path.len();
-                }
+                own.paths.remove(&path);
             }
             Err(at) => {
                 watchers.insert(at, (connection, kinds));
-                let own = self.by_connection.entry(connection).or_default();
-                own.bytes += WATCH_BYTES + path.len();
                 own.paths.insert(path);
             }
         }
+    }
+}
+
+/// The estimated memory of one connection's watches of these kinds on `path`.
+fn watch_bytes(path: &[u8], kinds: u8) -> usize {
+    if kinds & WatchKinds::RECURSIVE.0 != 0 {
+        WATCH_BYTES + path.len() + Ancestors::bytes_of(path)
+    } else if kinds != 0 {
+        WATCH_BYTES + path.len()
+    } else {
+        0
     }
 }
 

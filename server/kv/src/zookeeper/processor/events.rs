@@ -14,13 +14,15 @@ use super::Processor;
 /// closed instead.
 const MAX_EVENT_BYTES: usize = 64 << 20;
 /// Limit on the work for the unsent events of all connections, in steps such as matching a watch or
-/// checking an ACL: about a second. Above it, a connection with more than an equal share is closed.
-/// Memory alone is no bound, because an event that an ACL denies takes none.
-const MAX_EVENT_STEPS: usize = 32 << 20;
-/// The number of bytes of an ACL that count as one step.
-const ACL_BYTES_PER_STEP: usize = 8;
-/// The size up to which ACLs are compared, so that events can share one check.
-const MAX_COMPARED_ACL_BYTES: usize = 1 << 10;
+/// checking an ACL: about 150 ms. Above it, a connection with more than an equal share is closed.
+/// Memory alone is no bound, because the events of a block share it, and a denied event takes none.
+const MAX_EVENT_STEPS: usize = 2 << 20;
+/// The size up to which an ACL is short. Short ACLs are compared, so that events can share a check.
+const MAX_SHORT_ACL_BYTES: usize = 1 << 10;
+/// The number of bytes of a short ACL that count as one step.
+const SHORT_ACL_BYTES_PER_STEP: usize = 32;
+/// The same for a long ACL, in the worst case of indexing a list of addresses.
+const LONG_ACL_BYTES_PER_STEP: usize = 4;
 /// The number of watchers from which indexing an ACL is cheaper than scanning it for each.
 const MIN_INDEXED_WATCHERS: usize = 8;
 
@@ -34,16 +36,20 @@ impl<T> Processor<T> {
     /// Logs the event of `change` if a watch may match. [`Self::assign_events`] must follow before
     /// any watch is set or removed.
     pub(super) fn trigger(&mut self, change: &Change) {
+        // An event with a long ACL is assigned alone, so that its watchers pay for the check.
+        let is_long = change.node.acl_bytes() > MAX_SHORT_ACL_BYTES;
+        if is_long {
+            self.assign_events();
+        }
         let event = self.events.next_event();
         if !self.watches.mark(change.node.path(), change.event, event) {
             return;
         }
-        let is_short = change.node.acl_bytes() <= MAX_COMPARED_ACL_BYTES;
         match self.unassigned.last_mut() {
-            Some((node, events)) if is_short && node.has_same_acl(&change.node) => *events |= event,
+            Some((node, events)) if node.has_same_acl(&change.node) => *events |= event,
             _ => self.unassigned.push((change.node.clone(), event)),
         }
-        if self.events.append(change) {
+        if self.events.append(change) || is_long {
             self.assign_events();
         }
     }
@@ -62,6 +68,7 @@ impl<T> Processor<T> {
         let mut too_costly = BTreeSet::new();
         let fired = self.watches.fire();
         let is_indexed = fired.len() >= MIN_INDEXED_WATCHERS;
+        let sharers = if is_indexed { fired.len() } else { 1 };
         for (id, mut events) in fired {
             let connection = self.connections.get_mut(&id).expect("a watch has a connection");
             if connection.is_closed {
@@ -75,7 +82,7 @@ impl<T> Processor<T> {
             // As in ZooKeeper, a one-shot watch is consumed even if the ACL denies the event.
             for (readers, node, governed) in &acls {
                 if events & governed != 0 {
-                    let steps = 1 + node.acl_bytes() / ACL_BYTES_PER_STEP;
+                    let steps = check_steps(node.acl_bytes(), sharers);
                     connection.event_steps += steps;
                     self.event_steps += steps;
                     let may_read = if is_indexed {
@@ -115,5 +122,14 @@ impl<T> Processor<T> {
             }
             self.close_slow_watcher(id);
         }
+    }
+}
+
+/// The steps that one watcher is charged for an ACL. The `sharers` divide the cost of a long one.
+fn check_steps(acl_bytes: usize, sharers: usize) -> usize {
+    if acl_bytes > MAX_SHORT_ACL_BYTES {
+        1 + acl_bytes / LONG_ACL_BYTES_PER_STEP / sharers
+    } else {
+        1 + acl_bytes / SHORT_ACL_BYTES_PER_STEP
     }
 }

@@ -166,6 +166,10 @@ pub fn parse_network(id: &[u8]) -> Option<(IpAddr, u32)> {
 }
 
 fn is_in_network(address: IpAddr, network: &[u8]) -> bool {
+    // Parsing takes most of the time of a check, and only IPv6 addresses have colons.
+    if network.contains(&b':') != address.is_ipv6() {
+        return false;
+    }
     match (address, parse_network(network)) {
         (IpAddr::V4(one), Some((IpAddr::V4(other), bits))) => {
             (one.to_bits() ^ other.to_bits()).leading_zeros() >= bits
