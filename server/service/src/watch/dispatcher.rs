@@ -41,9 +41,8 @@ use crate::watch::slot::{ChangesSlot, PublishedChanges};
 const MAX_WAITING_RESPONSES: usize = 256;
 /// Maximum number of commands that the dispatcher handles before it checks for changes again.
 const MAX_COMMANDS: usize = 256;
-/// Maximum number of watch streams for which the dispatcher produces responses before it checks for
-/// new changes to the store.
-const MAX_SERVED: usize = 64;
+/// The number of watch streams whose responses are passed to the runtime together.
+const STREAMS_PER_FLUSH: usize = 64;
 /// The [work](Watches::work) after which a stream's turn ends, and after which the dispatcher
 /// checks for new changes to the store. It takes about a millisecond.
 const TURN_WORK: u64 = 8 << 10;
@@ -393,15 +392,22 @@ impl Dispatcher {
         self.close(stream);
     }
 
-    /// Sends the queued responses of up to `MAX_SERVED` streams, and then gives streams their turns
+    /// Sends the queued responses of the streams that are ready, and then gives streams their turns
     /// for a short time. Returns whether more work may be left.
+    ///
+    /// New changes wait meanwhile. Matching them may take a step for every stream, so doing that
+    /// after every few streams would make the wait of the last stream quadratic.
     fn serve_streams(&mut self) -> bool {
-        let mut served = 0;
-        while served < MAX_SERVED
+        let max_served = self.streams.len().max(STREAMS_PER_FLUSH);
+        let mut served = 0_usize;
+        while served < max_served
             && let Some(stream) = self.watches.next_ready()
         {
             self.on_ready(stream);
             served += 1;
+            if served.is_multiple_of(STREAMS_PER_FLUSH) {
+                self.delivery.flush();
+            }
         }
         self.delivery.flush();
         let mut work = 0;
@@ -415,7 +421,7 @@ impl Dispatcher {
             self.delivery.flush();
         }
         // A turn may have made streams ready.
-        served == MAX_SERVED || work > 0
+        served == max_served || work > 0
     }
 
     /// Serves a stream that has something to send: at once, unless that takes a pass over the

@@ -316,7 +316,7 @@ impl Watches {
             let is_overloaded = self.work >= overloaded_at;
             self.work += matches.pairs.len() as u64;
             if count.is_none() {
-                self.deliver_large(revision, is_overloaded);
+                self.deliver_large(revision, overloaded_at);
                 history = changes.from(revision + 1).peekable();
                 continue;
             }
@@ -372,8 +372,9 @@ impl Watches {
     }
 
     /// Reports a revision with many changes to all streams. They share one copy of it, so the limit
-    /// on all queues together is checked only once.
-    fn deliver_large(&mut self, revision: i64, is_overloaded: bool) {
+    /// on all queues together is checked only once. Streams with many watches fall behind instead
+    /// if they would take the work beyond `overloaded_at`.
+    fn deliver_large(&mut self, revision: i64, overloaded_at: u64) {
         let with_previous = self.streams.values().any(Stream::wants_previous);
         let large = self.large.get(&self.changes, revision, with_previous);
         let has_space = self.queued_bytes < self.bounds.all_queues_bytes;
@@ -382,8 +383,8 @@ impl Watches {
             if it.behind.len() == it.watches.len() {
                 continue;
             }
-            self.work += it.watches.len() as u64;
-            if is_overloaded && it.watches.len() > self.bounds.few_watches {
+            self.work += (it.watches.len() * WATCH_WORK) as u64;
+            if self.work > overloaded_at && it.watches.len() > self.bounds.few_watches {
                 it.make_cursors(revision, i64::MAX);
             } else {
                 let before = it.queued_bytes();
