@@ -10,4 +10,5 @@ pub(crate) mod request_body;
 pub(crate) mod response_body;
 pub(crate) mod session;
 pub(crate) mod unary;
+pub(crate) mod undecoded;
 pub(crate) mod write_coalescing;

@@ -10,7 +10,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use axum::BoxError;
 use axum::body::{Bytes, HttpBody};
@@ -18,7 +18,7 @@ use http_body::Frame;
 use tenure_service::Error;
 use tenure_service::admission::memory_budget::Reservation;
 use tenure_service::admission::stall_timeout::MAX_STALL;
-use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
 use crate::convert::to_status;
@@ -28,10 +28,6 @@ use crate::convert::to_status;
 pub(crate) const PREFIX_BYTES: usize = 5;
 /// Maximum ratio of decompressed to compressed size with gzip.
 const MAX_EXPANSION: usize = 1032;
-/// The size from which a message can take more than 50 ms to decode and validate.
-const SLOW_MESSAGE_BYTES: usize = 512 << 10;
-
-type Next = Option<Result<Frame<Bytes>, Status>>;
 
 /// The parser's position within the message that is arriving.
 #[derive(Default)]
@@ -65,8 +61,6 @@ pub(crate) struct Counted<B> {
     /// The timer that fails the request if no data arrives for too long. Pauses between the
     /// messages of a streaming request are not limited.
     timer: Option<Pin<Box<Sleep>>>,
-    /// The result of a poll that is held back until the timer fires, to postpone the decoding.
-    held: Option<Box<(Next, Pin<Box<Sleep>>)>>,
 }
 
 impl<B> Counted<B> {
@@ -84,7 +78,6 @@ impl<B> Counted<B> {
             has_begun: false,
             has_message: false,
             timer: None,
-            held: None,
         }
     }
 
@@ -144,19 +137,19 @@ impl<B> Counted<B> {
     fn is_amid_a_message(&self) -> bool {
         self.message.prefix_bytes > 0
     }
+}
 
-    /// A tenant is known to have long polls only after its first. Without this wait, the large
-    /// requests of many hosts would be decoded without a pause between them.
-    fn decoding_paused_until(&self) -> Option<Instant> {
-        let may_be_slow =
-            !self.is_stream && self.has_message && self.reserved_bytes >= SLOW_MESSAGE_BYTES;
-        if may_be_slow { self.reserved.client().long_work_paused_until() } else { None }
-    }
+impl<B> HttpBody for Counted<B>
+where
+    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin,
+{
+    type Data = Bytes;
+    type Error = Status;
 
-    fn poll_counted(&mut self, cx: &mut Context<'_>) -> Poll<Next>
-    where
-        B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin,
-    {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         match Pin::new(&mut self.body).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
                 let counted = frame.data_ref().map_or(Ok(()), |data| self.count(data));
@@ -172,7 +165,7 @@ impl<B> Counted<B> {
             }
             Poll::Pending => {
                 let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(MAX_STALL)));
-                ready!(timer.as_mut().poll(cx));
+                std::task::ready!(timer.as_mut().poll(cx));
                 self.reserved.on_stall();
                 Poll::Ready(Some(Err(Status::deadline_exceeded(
                     "timed out waiting for the rest of the request",
@@ -180,44 +173,19 @@ impl<B> Counted<B> {
             }
         }
     }
-}
-
-impl<B> HttpBody for Counted<B>
-where
-    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin,
-{
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        loop {
-            if let Some(held) = &mut self.held {
-                ready!(held.1.as_mut().poll(cx));
-            }
-            let next = match self.held.take() {
-                Some(held) => held.0,
-                None => ready!(self.poll_counted(cx)),
-            };
-            let Some(until) = self.decoding_paused_until() else { return Poll::Ready(next) };
-            self.held = Some(Box::new((next, Box::pin(sleep_until(until)))));
-        }
-    }
 
     fn is_end_stream(&self) -> bool {
-        self.held.is_none() && self.body.is_end_stream()
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> http_body::SizeHint {
-        if self.held.is_none() { self.body.size_hint() } else { http_body::SizeHint::new() }
+        self.body.size_hint()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tenure_service::admission::memory_budget::{Client, MemoryBudget, set_user};
+    use tenure_service::admission::memory_budget::{Client, MemoryBudget};
     use tonic::Code;
     use tonic::body::Body;
 
@@ -312,39 +280,6 @@ mod tests {
             self.0
                 .pop()
                 .map_or(Poll::Pending, |chunk| Poll::Ready(Some(Ok(Frame::data(chunk.into())))))
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_a_large_message_waits_for_the_pause_after_a_long_poll() {
-        let (all, light) = clients();
-        let heavy = all.client(Some([10, 0, 0, 2].into()));
-        let unknown = all.client(Some([10, 0, 0, 3].into()));
-        // Polls are timed only once there is a user, or a second host.
-        light.serve(|| set_user("light"));
-        let mut attempts = 0;
-        let until = loop {
-            attempts += 1;
-            assert!(attempts < 100, "a long poll begins a pause");
-            let long_poll = async {
-                tokio::time::resume();
-                let began = Instant::now();
-                while began.elapsed().as_millis() < 30 {}
-                tokio::time::pause();
-            };
-            light.run_fairly(std::future::ready(())).await;
-            heavy.run_fairly(Box::pin(long_poll)).await;
-            // The poll was not long if the thread was descheduled for most of it.
-            if let Some(until) = unknown.long_work_paused_until() {
-                break until;
-            }
-        };
-        for (bytes, waits) in [(100, false), (SLOW_MESSAGE_BYTES, true)] {
-            let message = [prefix(false, bytes as u32), vec![0; bytes]].concat();
-            let mut body = counted(&unknown, Chunks(vec![message]));
-            let frame = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
-            assert!(frame.expect("the message").is_ok());
-            assert_eq!(Instant::now() >= until, waits);
         }
     }
 

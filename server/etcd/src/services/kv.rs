@@ -20,6 +20,7 @@ use crate::convert::{
 };
 use crate::grpc::chunked_body::LargeResponse;
 use crate::grpc::session;
+use crate::grpc::undecoded::UndecodedTxn;
 use crate::handle::{Executed, Handle};
 use crate::services::range_chunks::{ChunkStream, RangeChunks};
 use crate::services::shared_ranges::{MAX_SHARED_BYTES, SharedRanges};
@@ -193,14 +194,17 @@ impl KvService {
 
     pub(crate) async fn txn(
         &self,
-        request: Request<pb::TxnRequest>,
+        request: Request<UndecodedTxn>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
         self.handle.admit(&request)?;
         let serial = session::serial(&request)?;
         let service = self.for_request(&request);
         let request = request.into_inner();
-        let size_bytes = request.encoded_len();
-        let request = request.into_store();
+        let (request, size_bytes) = if request.has_few_operations() {
+            decode_txn(request)?
+        } else {
+            Box::pin(self.decode_large_txn(request)).await?
+        };
         if request.is_read_only() && serial.is_none() {
             return service.read_txn(request).await;
         }
@@ -229,6 +233,20 @@ impl KvService {
 }
 
 impl KvService {
+    /// Decodes a transaction with thousands of operations on the blocking pool, where it is also
+    /// validated, so that only a valid one ever occupies the runtime.
+    async fn decode_large_txn(&self, request: UndecodedTxn) -> Result<(TxnRequest, usize), Status> {
+        let pool = self.handle.service.pool();
+        let limits = *self.handle.service.limits();
+        let permit = pool.decoding_permit().await.map_err(to_status)?;
+        let decoded = pool.run_read(permit, move |_| {
+            let (request, size_bytes) = decode_txn(request)?;
+            tenure_store::check_txn(&request, &limits).map_err(rejected)?;
+            Ok((request, size_bytes))
+        });
+        decoded.await.map_err(|_| ApiError::Stopped)?
+    }
+
     /// Executes a read-only transaction, which does not go through the log.
     async fn read_txn(&self, request: TxnRequest) -> Result<Response<pb::TxnResponse>, Status> {
         note(|record| {
@@ -364,6 +382,14 @@ impl KvService {
         })?;
         Ok(LargeResponse::new(&self.handle.service, chunks, response).respond())
     }
+}
+
+/// Decodes a transaction, and also returns its size as etcd counts it.
+fn decode_txn(UndecodedTxn(bytes): UndecodedTxn) -> Result<(TxnRequest, usize), Status> {
+    let request =
+        pb::TxnRequest::decode(bytes).map_err(|error| Status::internal(error.to_string()))?;
+    let size_bytes = request.encoded_len();
+    Ok((request.into_store(), size_bytes))
 }
 
 /// Reads a range's key-value pairs on the current task, if the range is small. Returns `None` if it

@@ -126,6 +126,12 @@ impl BlockingPool {
         self.reads.acquire(read_slots(cost_bytes)).await
     }
 
+    /// Waits like [`Self::read_permit`], for decoding a request that has very many elements. Its
+    /// cost is unknown, so it counts as a long read, and leaves the reserve to other reads.
+    pub async fn decoding_permit(&self) -> Result<Permit, Error> {
+        self.read_permit_for(u64::MAX).await
+    }
+
     /// Returns a permit for a large read with this cost if one is available without waiting.
     pub fn try_read_permit(&self, cost_bytes: u64) -> Option<Permit> {
         self.reads.try_acquire(read_slots(cost_bytes))

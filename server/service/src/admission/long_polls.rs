@@ -60,7 +60,7 @@ pub(super) struct LongPolls {
 
 impl LongPolls {
     /// Returns the end of the pause, if that is after `now`.
-    pub(super) fn pause(&self, now: Instant) -> Option<Instant> {
+    fn pause(&self, now: Instant) -> Option<Instant> {
         self.paused_until.filter(|&until| now < until)
     }
 

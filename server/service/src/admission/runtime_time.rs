@@ -74,11 +74,6 @@ impl RuntimeTime {
         self.is_shared.load(Relaxed)
     }
 
-    /// The end of the pause after a long poll, if there is such a pause now.
-    pub(super) fn paused_until(&self) -> Option<Instant> {
-        self.lock().long_polls.pause(Instant::now())
-    }
-
     /// Calls `poll`, and charges its duration to `tenant`; or parks the task until a later round.
     pub(super) fn poll<T>(
         self: &Arc<Self>,

@@ -19,6 +19,13 @@ const MAX_SHORT_BYTES: usize = 64 << 10;
 /// A conversion between JSON and protobuf that is in progress.
 pub(super) type Conversion = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 
+/// The kind of message that is converted.
+#[derive(Clone, Copy)]
+pub(super) enum Direction {
+    Request,
+    Response,
+}
+
 /// Runs the conversions between JSON and protobuf for the messages of one request, or of one
 /// response, and charges their memory to the client.
 pub(super) struct Converter {
@@ -42,6 +49,7 @@ impl Converter {
     /// and the result is charged instead until it is dropped.
     pub(super) fn convert(
         &self,
+        direction: Direction,
         bytes: usize,
         work: impl FnOnce() -> Result<Vec<u8>, Status> + Send + 'static,
     ) -> Conversion {
@@ -51,8 +59,11 @@ impl Converter {
             let result = if bytes <= MAX_SHORT_BYTES {
                 work()
             } else {
-                let permit = pool.read_permit().await.map_err(to_status)?;
-                let result = pool.run_read(permit, |_| work());
+                let permit = match direction {
+                    Direction::Request => pool.decoding_permit().await,
+                    Direction::Response => pool.read_permit().await,
+                };
+                let result = pool.run_read(permit.map_err(to_status)?, |_| work());
                 result.await.map_err(|_| ApiError::Stopped)?
             };
             reserved.release(bytes);
@@ -77,7 +88,7 @@ mod tests {
         let converter = Converter::new(&BlockingPool::start().expect("threads"), &reserved);
         let convert = async |arrived: usize| {
             converter.count(arrived).expect("space for what arrives");
-            converter.convert(arrived, || Ok(vec![0; 100 << 20])).await
+            converter.convert(Direction::Response, arrived, || Ok(vec![0; 100 << 20])).await
         };
         let held = [
             convert(10).await.expect("there is space"),

@@ -13,7 +13,7 @@ use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::conversion::{Conversion, Converter};
+use super::conversion::{Conversion, Converter, Direction};
 use super::object::{Scan, to_message};
 
 /// The factor by which a JSON object may exceed the size limit for a message: base64 takes four
@@ -164,8 +164,11 @@ impl Objects {
 
     fn convert(&mut self, object: BytesMut) {
         let input = self.input.clone();
-        self.conversion =
-            Some(self.converter.convert(object.len(), move || to_message(input, &object)));
+        self.conversion = Some(self.converter.convert(
+            Direction::Request,
+            object.len(),
+            move || to_message(input, &object),
+        ));
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::json;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::conversion::{Conversion, Converter};
+use super::conversion::{Conversion, Converter, Direction};
 use super::splitter::Splitter;
 use super::{failed, http_status};
 
@@ -85,8 +85,11 @@ impl Messages {
                 return Poll::Ready(None);
             }
             if let Some(part) = self.splitter.next(&mut self.data) {
-                self.conversion =
-                    Some(self.converter.convert(part.source_bytes, move || part.render()));
+                self.conversion = Some(self.converter.convert(
+                    Direction::Response,
+                    part.source_bytes,
+                    move || part.render(),
+                ));
                 continue;
             }
             let error = match ready!(Pin::new(&mut self.body).poll_frame(cx)) {

@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
 use super::{Client, Reservation};
 use crate::admission::client_id::{ClientId, UserId};
@@ -81,12 +80,6 @@ impl Client {
             return poll(context);
         }
         time.poll(ClientId { user: self.user.get(), ..self.id }.tenant(), turn, context, poll)
-    }
-
-    /// Returns the time before which no work should begin that may occupy the runtime for long,
-    /// because other work has just done so.
-    pub fn long_work_paused_until(&self) -> Option<Instant> {
-        self.all.runtime_time.paused_until()
     }
 
     /// Runs `task`, with each poll as in [`Self::poll_fairly`].
