@@ -2,11 +2,15 @@
 //!
 //! Each event is stored once, in a block of up to 64. A connection has one word for each block that
 //! concerns it, with a bit for each event. So a burst takes two bits for each watcher and event.
+//!
+//! An event keeps its znode's ACL, which is checked only when a connection takes the event. So each
+//! watcher's own task does that work, however long the ACL is and however many identities it has.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use tenure_store::znodes::{Change, EventType};
+use tenure_store::znodes::{Change, EventType, Node};
 
 /// A set of events of one block. The lowest bit is the oldest event.
 pub(super) type EventSet = u64;
@@ -14,6 +18,10 @@ pub(super) type EventSet = u64;
 const BLOCK_EVENTS: u64 = EventSet::BITS as u64;
 /// The estimated memory of an event besides its path.
 const EVENT_BYTES: usize = 64;
+/// The estimated memory of a retained ACL besides its entries and its znode's path.
+const ACL_BYTES: usize = 192;
+/// The size up to which ACLs are compared, so that the events of different znodes can share one.
+const MAX_COMPARED_ACL_BYTES: usize = 4 << 10;
 /// The memory of one element of a [`Backlog`].
 const REFERENCE_BYTES: usize = size_of::<(u64, EventSet)>();
 
@@ -22,6 +30,8 @@ pub(super) struct Event {
     pub(super) zxid: i64,
     pub(super) kind: EventType,
     pub(super) path: Bytes,
+    /// A znode with the ACL that governs the event; `None` if everybody may read.
+    pub(super) acl: Option<Node>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -53,6 +63,8 @@ pub(super) struct EventLog {
     blocks: BTreeMap<u64, Block>,
     /// The position of the next event. Positions rise, but have gaps.
     end: u64,
+    /// The number of events that refer to each ACL, by its address. Its memory counts once.
+    acls: BTreeMap<usize, usize>,
     bytes: usize,
 }
 
@@ -73,9 +85,23 @@ impl EventLog {
 
     /// Appends an event. Returns whether its block is full, and must be assigned before the next.
     pub(super) fn append(&mut self, Change { zxid, event, node }: &Change) -> bool {
-        let event = Event { zxid: *zxid, kind: *event, path: Bytes::copy_from_slice(node.path()) };
-        self.bytes += EVENT_BYTES + event.path.len();
-        self.blocks.entry(self.end / BLOCK_EVENTS).or_default().events.push(event);
+        let events = &mut self.blocks.entry(self.end / BLOCK_EVENTS).or_default().events;
+        let acl = (node.acl_bytes() > 0).then(|| {
+            let last = events.last().and_then(|last| last.acl.as_ref());
+            let shared = last.filter(|last| {
+                last.acl_address() == node.acl_address()
+                    || node.acl_bytes() <= MAX_COMPARED_ACL_BYTES && last.has_same_acl(node)
+            });
+            shared.cloned().unwrap_or_else(|| node.without_data())
+        });
+        if let Some(acl) = &acl {
+            let references = self.acls.entry(acl.acl_address()).or_default();
+            self.bytes += if *references == 0 { acl_bytes(acl) } else { 0 };
+            *references += 1;
+        }
+        let path = Bytes::copy_from_slice(node.path());
+        self.bytes += EVENT_BYTES + path.len();
+        events.push(Event { zxid: *zxid, kind: *event, path, acl });
         self.end += 1;
         self.end.is_multiple_of(BLOCK_EVENTS)
     }
@@ -128,11 +154,27 @@ impl EventLog {
     }
 
     fn free_if_unread(&mut self, number: u64) {
-        let block = &self.blocks[&number];
-        if block.readers == 0 {
-            self.bytes -= block.events.iter().map(|it| EVENT_BYTES + it.path.len()).sum::<usize>();
-            self.blocks.remove(&number);
-            self.end = self.end.max((number + 1) * BLOCK_EVENTS);
+        let Entry::Occupied(block) = self.blocks.entry(number) else {
+            unreachable!("only a block that exists is freed")
+        };
+        if block.get().readers > 0 {
+            return;
+        }
+        self.end = self.end.max((number + 1) * BLOCK_EVENTS);
+        for event in block.remove().events {
+            self.bytes -= EVENT_BYTES + event.path.len();
+            let Some(acl) = event.acl else { continue };
+            let references = self.acls.get_mut(&acl.acl_address()).expect("the ACL was counted");
+            *references -= 1;
+            if *references == 0 {
+                self.acls.remove(&acl.acl_address());
+                self.bytes -= acl_bytes(&acl);
+            }
         }
     }
+}
+
+/// The memory that a znode without data keeps alive.
+fn acl_bytes(node: &Node) -> usize {
+    ACL_BYTES + node.path().len() + node.acl_bytes()
 }

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use tenure_raft::Time;
 use tenure_store::QuotaLimits;
 use tenure_store::znodes::{
-    Access, Batch, Connect, Effect, Identity, Node, Outcome, QuotaMode, Session, Tree, TreeCommand,
-    Write, grace_us, read_ahead,
+    Access, Batch, Connect, Effect, Identity, MAX_CHECKED_ACL_BYTES, Outcome, QuotaMode, Session,
+    Tree, TreeCommand, Write, grace_us, perms, read_ahead,
 };
 
 use self::queue::NextBatch;
 pub use self::renewal::Renewal;
-use super::event_log::{Backlog, EventLog, EventSet};
+use super::event_log::{Backlog, EventLog};
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
 use super::watches::Watches;
 
@@ -28,6 +28,8 @@ const READ_AHEAD: usize = 128;
 const MAX_BATCH_BYTES: usize = 256 << 10;
 /// The size of the watch events after which `Processor::take_output` leaves the rest for later.
 const MAX_TAKEN_EVENT_BYTES: usize = 64 << 10;
+/// The size that an event counts as there if an ACL denies it.
+const DENIED_EVENT_BYTES: usize = 4;
 /// Number of watched paths of a closed connection that are removed in one step, which takes about a
 /// millisecond.
 const RELEASED_WATCHES: usize = 1 << 10;
@@ -88,6 +90,8 @@ struct Connection<T> {
     backlog: Backlog,
     /// The work for this connection's watch events since the last `take_output`.
     event_steps: usize,
+    /// Whether the last `take_output` has stopped early without output, because of denied events.
+    has_skipped_events: bool,
     is_closed: bool,
 }
 
@@ -135,8 +139,8 @@ pub struct Processor<T> {
     events: EventLog,
     /// The sum of the connections' `event_steps`.
     event_steps: usize,
-    /// The events that are in no backlog yet, grouped by ACL, each group with one of its znodes.
-    unassigned: Vec<(Node, EventSet)>,
+    /// Whether some events are in no backlog yet.
+    has_unassigned_events: bool,
     slow_watchers: Vec<u64>,
     linearizable_reads: bool,
     quota_mode: QuotaMode,
@@ -154,7 +158,7 @@ impl<T> Processor<T> {
             ready: BTreeSet::new(),
             events: EventLog::default(),
             event_steps: 0,
-            unassigned: Vec::new(),
+            has_unassigned_events: false,
             slow_watchers: Vec::new(),
             linearizable_reads,
             quota_mode: QuotaMode::Counted,
@@ -206,7 +210,7 @@ impl<T> Processor<T> {
                 requests: connection.queue.len(),
                 request_bytes: connection.queued_bytes,
                 watch_bytes: self.watches.bytes_of(id),
-                poll_at: connection.ping_due.or(connection.interrupted_at),
+                poll_at: connection.poll_at(),
                 is_closed: connection.is_closed,
             },
         )
@@ -251,6 +255,7 @@ impl<T> Processor<T> {
             pinned: Default::default(),
             backlog: Backlog::default(),
             event_steps: 0,
+            has_skipped_events: false,
             is_closed: false,
         };
         self.connections.insert(connect.connection, connection);
@@ -258,7 +263,7 @@ impl<T> Processor<T> {
     }
 
     /// Replaces the authenticated identities of connection `id`, which apply to its later requests
-    /// and events.
+    /// and to its unsent events.
     ///
     /// The identities must be sorted, both here and in [`Processor::connect`].
     pub fn set_identities(&mut self, id: u64, identities: Arc<[Identity]>) {
@@ -315,7 +320,7 @@ impl<T> Processor<T> {
                 self.events.end(),
                 &self.tree,
                 &mut self.watches,
-                &mut Access::new(&identities),
+                &mut Access::sorted(&identities),
             );
             connection.interrupted_at = (!is_finished).then_some(now);
             has_served = true;
@@ -358,18 +363,30 @@ impl<T> Processor<T> {
         self.event_steps -= std::mem::take(&mut connection.event_steps);
         let mut taken = Vec::with_capacity(connection.output.len());
         let mut event_bytes = 0;
-        while event_bytes < MAX_TAKEN_EVENT_BYTES {
+        let mut access = Access::sorted(&connection.identities);
+        let is_done = loop {
+            if event_bytes >= MAX_TAKEN_EVENT_BYTES
+                || access.checked_bytes() > MAX_CHECKED_ACL_BYTES
+            {
+                break false;
+            }
             let before = connection.output.front().map_or(u64::MAX, |(position, _)| *position);
             if let Some(event) = self.events.pop(&mut connection.backlog, before) {
+                // As in ZooKeeper, a one-shot watch is consumed even if the ACL denies the event.
+                if event.acl.is_some_and(|acl| !access.permits(&acl, perms::READ)) {
+                    event_bytes += DENIED_EVENT_BYTES;
+                    continue;
+                }
                 let event = Output::Event { zxid: event.zxid, event: event.kind, path: event.path };
                 event_bytes += event.cost_bytes();
                 taken.push(event);
             } else if let Some((_, response)) = connection.output.pop_front() {
                 taken.push(response);
             } else {
-                break;
+                break true;
             }
-        }
+        };
+        connection.has_skipped_events = !is_done && taken.is_empty();
         connection.pinned[1] = connection.pinned[0];
         if connection.output.is_empty() {
             connection.output.shrink_to(4);

@@ -110,7 +110,7 @@ impl ReadContext<'_, '_> {
     /// A one-shot watch whose znode has changed since `zxid` triggers immediately. Persistent and
     /// recursive watches do not report missed events. The tree may change between two steps, as it
     /// does when a client divides its watches among several requests.
-    pub(super) fn restore_watches(&mut self, watches: &mut SetWatches) -> Result<bool, Code> {
+    pub(super) fn restore_watches(&mut self, watches: &mut SetWatches) -> bool {
         let SetWatches { zxid, data, exist, child, persistent, recursive } = watches;
         let lists: [(_, _, MissedEvent); 5] = [
             (data, WatchKinds::DATA, missed_change),
@@ -125,17 +125,17 @@ impl ReadContext<'_, '_> {
             for (at, path) in paths.iter().enumerate() {
                 if restored == RESTORED_WATCHES || self.access.checked_bytes() > max_checked_bytes {
                     paths.drain(..at);
-                    return Ok(false);
+                    return false;
                 }
-                if !Watches::supports(path, kind) {
-                    return Err(Code::BadArguments);
+                // Clients ignore the result, so an error would only lose their other watches.
+                if Watches::supports(path, kind) {
+                    self.resume(missed(self.tree.get(path), *zxid), path, kind);
                 }
-                self.resume(missed(self.tree.get(path), *zxid), path, kind);
                 restored += 1;
             }
             paths.clear();
         }
-        Ok(true)
+        true
     }
 
     fn resume(&mut self, missed: Option<EventType>, path: &Bytes, kind: WatchKinds) {

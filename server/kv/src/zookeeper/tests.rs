@@ -117,16 +117,30 @@ fn an_acl_denies_only_the_events_of_its_own_znodes() {
 }
 
 #[test]
-fn events_that_an_acl_denies_count_as_work() {
+fn long_acls_are_checked_in_steps_and_close_no_watcher() {
     let mut member = Member::new();
-    member.create("/a", Acl::new(vec![AclEntry { perms: perms::WRITE, ..AclEntry::OPEN }; 20_000]));
-    for id in 3..300 {
-        member.connect(id);
-        member.watch_all(id);
+    let denying = AclEntry { perms: perms::WRITE, ..AclEntry::OPEN };
+    let paths = ["/a", "/b"];
+    paths.iter().for_each(|path| member.create(path, Acl::new(vec![denying; 50_000])));
+    member.watch_all(WATCHER);
+    let changes = paths.iter().cycle().take(20_000).chain(&["/"]).map(|path| set_data(path));
+    member.call(WRITER, Request::Write(Write::Multi(changes.collect())));
+    assert!(member.processor.take_slow_watchers().is_empty());
+    assert!(member.events(WATCHER).is_empty());
+    assert!(member.processor.usage(WATCHER).poll_at.is_some());
+    assert_eq!(member.events(WATCHER).len(), 1);
+    assert!(member.processor.usage(WATCHER).poll_at.is_none());
+}
+
+#[test]
+fn the_acls_of_unsent_events_count_as_their_memory() {
+    let mut member = Member::new();
+    member.watch_all(WATCHER);
+    let acl = Acl::new(vec![AclEntry { id: &[b'a'; 1 << 20], ..AclEntry::OPEN }]);
+    for number in 0..65 {
+        assert_eq!(member.processor.usage(WATCHER).is_closed, number == 64);
+        member.create(&format!("/{number}"), acl.clone());
     }
-    member.call(WRITER, Request::Write(Write::Multi(vec![set_data("/a"); 200])));
-    assert!(!member.processor.take_slow_watchers().is_empty());
-    assert!(!member.processor.usage(WRITER).is_closed);
 }
 
 #[test]

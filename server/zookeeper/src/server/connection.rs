@@ -278,6 +278,7 @@ impl Connection {
             if is_idle
                 && self.stage != Stage::Open
                 && usage.requests == 0
+                && usage.poll_at.is_none()
                 && (usage.is_closed || self.proposal.is_none())
             {
                 return Ok(());

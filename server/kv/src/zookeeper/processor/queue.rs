@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tenure_raft::Time;
 use tenure_store::znodes::{Access, Node, Tree, Write};
 
 use super::{Connection, Pending};
@@ -49,6 +50,12 @@ impl<T> Connection<T> {
         pending
     }
 
+    /// The time at which the connection must be polled again, even if nothing else happens.
+    pub(super) fn poll_at(&self) -> Option<Time> {
+        let at_once = self.has_skipped_events.then_some(Time(0));
+        at_once.or(self.interrupted_at).or(self.ping_due)
+    }
+
     /// Whether there is a request that the current poll may serve or propose.
     pub(super) fn can_serve(&self) -> bool {
         !self.queue.is_empty()
@@ -70,20 +77,20 @@ impl<T> Connection<T> {
         let checked_bytes = access.checked_bytes();
         let mut reading =
             ReadContext { tree, watches, connection: id, session, access, missed: Vec::new() };
-        let restored = match &mut self.queue[0].request {
+        let is_finished = match &mut self.queue[0].request {
             Request::Read(Read::SetWatches(watches)) => reading.restore_watches(watches),
-            _ => Ok(true),
+            _ => true,
         };
         for (event, path) in reading.missed.drain(..) {
             self.send(position, Output::Event { zxid: -1, event, path });
         }
-        if restored == Ok(false) {
+        if !is_finished {
             return false;
         }
         let Pending { tag, request: Request::Read(read), bytes, .. } = self.pop() else {
             unreachable!("the oldest request is a read")
         };
-        let result = restored.and_then(|_| reading.serve(read));
+        let result = reading.serve(read);
         // Count the request's size as output, because its tag may hold the body of the response.
         self.output_bytes += bytes + reading.access.checked_bytes() - checked_bytes;
         self.send(position, Output::Response { tag, zxid: tree.zxid(), result });

@@ -1,13 +1,12 @@
-//! Checks ACLs for a series of operations of one client, and for many clients of one znode.
+//! Checks ACLs for a series of operations of one client.
 
-use core::net::IpAddr;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::acl::{self, Identity, Scheme, parse_network, perms};
+use super::acl::{self, Identity, perms};
 use super::node::Node;
 
-/// The encoded size from which an ACL is cached or indexed. Checking a shorter ACL is faster than
+/// The encoded size from which an ACL is cached. Checking a shorter ACL is faster than
 /// looking up a cached result.
 const MIN_REMEMBERED_BYTES: usize = 256;
 
@@ -39,6 +38,11 @@ impl<'a> Access<'a> {
         Access { identities, ..Access::default() }
     }
 
+    /// Like [`Self::new`], without a pass over the identities, which must be sorted.
+    pub fn sorted(identities: &'a [Identity]) -> Access<'a> {
+        Access { identities: identities.into(), ..Access::default() }
+    }
+
     /// Whether the client has any of the `wanted` [permissions](perms) for a znode.
     pub fn permits(&mut self, node: &Node, wanted: i32) -> bool {
         let encoded = node.encoded_acl();
@@ -46,7 +50,7 @@ impl<'a> Access<'a> {
             self.checked_bytes += encoded.len();
             return node.permits(&self.identities, wanted);
         }
-        let (_, granted) = self.known.entry(encoded.as_ptr().addr()).or_insert_with(|| {
+        let (_, granted) = self.known.entry(node.acl_address()).or_insert_with(|| {
             self.checked_bytes += encoded.len();
             (node.clone(), acl::granted(encoded, &self.identities, perms::ALL))
         });
@@ -56,73 +60,5 @@ impl<'a> Access<'a> {
     /// The total size of the ACLs that this checker has scanned, in bytes: a measure of its work.
     pub fn checked_bytes(&self) -> usize {
         self.checked_bytes
-    }
-}
-
-/// A checker of the read permission on one znode, for many clients. A long ACL is indexed once, and
-/// each client then takes a few lookups.
-#[derive(Debug)]
-pub struct Readers<'a> {
-    node: &'a Node,
-    /// The identities that the znode's ACL allows to read, indexed for lookups; `None` if the ACL
-    /// is short enough to be scanned.
-    index: Option<ReaderIndex<'a>>,
-}
-
-#[derive(Debug, Default)]
-struct ReaderIndex<'a> {
-    is_public: bool,
-    ids: BTreeSet<(Scheme, &'a [u8])>,
-    /// The networks that may read, by prefix length, each in the form that [`prefix`] returns.
-    networks: BTreeMap<u32, BTreeSet<(bool, u128)>>,
-}
-
-/// Returns whether `address` is IPv4, and its first `bits` bits.
-fn prefix(address: IpAddr, bits: u32) -> (bool, u128) {
-    let aligned = match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
-        IpAddr::V6(address) => address.to_bits(),
-    };
-    (address.is_ipv4(), aligned.checked_shr(128 - bits).unwrap_or(0))
-}
-
-impl<'a> Readers<'a> {
-    /// Creates the checker for `node`.
-    pub fn new(node: &'a Node) -> Readers<'a> {
-        let index = (node.acl_bytes() >= MIN_REMEMBERED_BYTES).then(|| {
-            let mut index = ReaderIndex::default();
-            for entry in
-                acl::entries(node.encoded_acl()).filter(|entry| entry.perms & perms::READ != 0)
-            {
-                match (entry.scheme, entry.id) {
-                    (Scheme::World, _) => index.is_public = true,
-                    (Scheme::Ip, id) => {
-                        if let Some((address, bits)) = parse_network(id) {
-                            index.networks.entry(bits).or_default().insert(prefix(address, bits));
-                        }
-                    }
-                    id => drop(index.ids.insert(id)),
-                }
-            }
-            index
-        });
-        Readers { node, index }
-    }
-
-    /// Whether a client with these identities, which must be sorted, may read the znode. The result
-    /// is that of [`Node::permits`].
-    pub fn include(&self, identities: &[Identity]) -> bool {
-        let Some(index) = &self.index else { return self.node.permits(identities, perms::READ) };
-        let is_listed = |Identity { scheme, id }: &Identity| match scheme {
-            Scheme::Super => true,
-            Scheme::Ip => parse_network(id).is_some_and(|(address, _)| {
-                index
-                    .networks
-                    .iter()
-                    .any(|(&bits, networks)| networks.contains(&prefix(address, bits)))
-            }),
-            _ => index.ids.contains(&(*scheme, &id[..])),
-        };
-        index.is_public || identities.iter().any(is_listed)
     }
 }

@@ -24,7 +24,7 @@ mod sessions;
 mod tree;
 mod writes;
 
-pub use access::{Access, MAX_CHECKED_ACL_BYTES, Readers};
+pub use access::{Access, MAX_CHECKED_ACL_BYTES};
 pub use acl::{Acl, AclEntry, Identity, Scheme, parse_network, perms};
 pub use command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
 pub use node::{Kind, MAX_TTL_MS, Meta, Node, Record, Stat, read_ahead};

@@ -208,6 +208,17 @@ impl Node {
         acl::entries(self.encoded_acl())
     }
 
+    /// Returns this znode without its data. The result shares the memory of the path and the ACL.
+    pub fn without_data(&self) -> Node {
+        Node(Arc::new((self.fields(), self.key().clone(), None)))
+    }
+
+    /// The memory address of the znode's ACL, which the versions of a znode share until their ACL
+    /// is changed.
+    pub fn acl_address(&self) -> usize {
+        self.encoded_acl().as_ptr().addr()
+    }
+
     /// Whether `other` has the same ACL as this znode.
     pub fn has_same_acl(&self, other: &Node) -> bool {
         self.encoded_acl() == other.encoded_acl()

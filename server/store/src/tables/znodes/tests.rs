@@ -407,40 +407,30 @@ fn a_long_acl_check_is_cached_until_the_znode_is_replaced() {
 }
 
 #[test]
-fn the_index_of_a_long_acl_agrees_with_reading_it() {
-    let entry = |perms, scheme, id: &'static str| AclEntry { perms, scheme, id: id.as_bytes() };
-    let padding = vec![entry(perms::WRITE, Scheme::World, "anyone"); 100];
-    let identities = [
-        (Scheme::Ip, "10.1.2.3"),
-        (Scheme::Ip, "10.2.0.0"),
-        (Scheme::Ip, "a01:203::"),
-        (Scheme::Digest, "ann:x"),
-        (Scheme::Sasl, "ann:x"),
-        (Scheme::Super, ""),
-    ];
-    let networks =
-        ["10.1.0.0/15", "10.1.2.3", "10.1.2.3/16", "0.0.0.0/0", "::/0", "a01::/16", "a01:203::"];
-    let others =
-        [entry(perms::READ, Scheme::Digest, "ann:x"), entry(perms::ALL, Scheme::World, "anyone")];
-    for granted in networks.map(|id| entry(perms::READ, Scheme::Ip, id)).into_iter().chain(others) {
+fn an_address_matches_only_the_networks_of_its_family() {
+    for (network, matching) in [
+        ("10.1.0.0/15", &["10.1.2.3"][..]),
+        ("10.1.2.3", &["10.1.2.3"]),
+        ("0.0.0.0/0", &["10.1.2.3", "10.2.0.0"]),
+        ("::/0", &["a01:203::"]),
+        ("a01::/16", &["a01:203::"]),
+        ("::ffff:10.1.2.3", &[]),
+    ] {
+        let entry = AclEntry { perms: perms::READ, scheme: Scheme::Ip, id: network.as_bytes() };
         let mut client = Client::new();
-        let acl = Acl::new(padding.iter().copied().chain([granted]));
         let create = Op::Create {
             path: "/a".into(),
             data: None,
-            acl,
+            acl: Acl::new([entry]),
             kind: Kind::Persistent,
             is_sequential: false,
         };
         assert_eq!(client.write(Write::One(create)), Ok(()));
         let node = client.store.tree().get(b"/a").expect("it exists");
-        for (scheme, id) in identities {
-            let identity = [Identity { scheme, id: id.into() }];
-            assert_eq!(
-                Readers::new(node).include(&identity),
-                node.permits(&identity, perms::READ),
-                "{granted:?}, {id}"
-            );
+        for address in ["10.1.2.3", "10.2.0.0", "a01:203::"] {
+            let identity = [Identity { scheme: Scheme::Ip, id: address.into() }];
+            let permits = node.permits(&identity, perms::READ);
+            assert_eq!(permits, matching.contains(&address), "{network}, {address}");
         }
     }
 }
