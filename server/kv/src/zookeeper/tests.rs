@@ -121,7 +121,9 @@ fn long_acls_are_checked_in_steps_and_close_no_watcher() {
     let mut member = Member::new();
     let denying = AclEntry { perms: perms::WRITE, ..AclEntry::OPEN };
     let paths = ["/a", "/b"];
-    paths.iter().for_each(|path| member.create(path, Acl::new(vec![denying; 50_000])));
+    for path in paths {
+        member.create(path, Acl::new(vec![denying; 50_000]));
+    }
     member.watch_all(WATCHER);
     let changes = paths.iter().cycle().take(20_000).chain(&["/"]).map(|path| set_data(path));
     member.call(WRITER, Request::Write(Write::Multi(changes.collect())));
@@ -147,7 +149,9 @@ fn the_acls_of_unsent_events_count_as_their_memory() {
 fn watchers_whose_events_take_too_long_to_match_are_closed() {
     let mut member = Member::new();
     let paths: Vec<_> = (0..64).map(|number| format!("/{number}")).collect();
-    paths.iter().for_each(|path| member.create(path, Acl::default()));
+    for path in &paths {
+        member.create(path, Acl::default());
+    }
     member.watch_all(WATCHER);
     for id in 3..103 {
         member.connect(id);

@@ -209,6 +209,7 @@ impl Node {
     }
 
     /// Returns this znode without its data. The result shares the memory of the path and the ACL.
+    #[must_use]
     pub fn without_data(&self) -> Node {
         Node(Arc::new((self.fields(), self.key().clone(), None)))
     }

@@ -139,9 +139,13 @@ impl Changes {
     fn check_either(&mut self, one: &[Step], other: &[Step]) -> Result<(), Rejection> {
         let (shorter, longer) = if one.len() < other.len() { (one, other) } else { (other, one) };
         self.check(shorter)?;
-        shorter.iter().for_each(|step| self.add(step, -1));
+        for step in shorter {
+            self.add(step, -1);
+        }
         self.check(longer)?;
-        shorter.iter().for_each(|step| self.add(step, 1));
+        for step in shorter {
+            self.add(step, 1);
+        }
         Ok(())
     }
 
