@@ -48,5 +48,8 @@ func measureEntries() (entries []entry) {
 	measure("compare 2^20 keys", txn(comparisons, idleDelete))
 	measure("delete 100,000 keys", some(small, million, manyKeys).delete())
 	measure("delete 1,000,000 keys", all(small).delete())
+
+	prepare(send(all(large).delete()), longKeys(200))
+	measure("delete 200 keys of 1 MB", all(large).delete())
 	return entries
 }

@@ -40,6 +40,8 @@ type load struct {
 	MinSeconds   int      `json:"min_seconds"`
 	// The bytes of the largest write. If it is set, the load must keep to the write rate.
 	Burst int `json:"burst"`
+	// Whether every member proposes an entry of 64,000 operations at once, which misses the target.
+	HasLongEntries bool `json:"has_long_entries"`
 	// These run before the limits are set, at the leader.
 	prepare []action
 	crowds  []crowd

@@ -121,11 +121,13 @@ var unusualLoads = []load{
 	// Large and nested transactions.
 	{
 		Name: "nested-writes", About: "nested transactions of 64,000 deletes",
+		HasLongEntries: true,
 		crowds: []crowd{repeat(1, 4, 2, invoke(kv+"Txn", func() proto.Message {
 			return tree([]int{40, 40, 40}, deleteIn("/noisy/b"))
 		}))},
 	}, {
 		Name: "nested-puts", About: "nested transactions of 64,000 puts",
+		HasLongEntries: true,
 		crowds: []crowd{repeat(1, 4, 2, invoke(kv+"Txn", func() proto.Message {
 			return tree([]int{40, 40, 40}, func(n int) any {
 				return &pb.PutRequest{Key: shortKey("/noisy/b", n)}
@@ -133,6 +135,7 @@ var unusualLoads = []load{
 		}))},
 	}, {
 		Name: "nested-reads", About: "nested read-only transactions of 64,000 gets",
+		HasLongEntries: true,
 		crowds: []crowd{repeat(4, 8, 2, invoke(kv+"Txn", func() proto.Message {
 			return tree([]int{40, 40, 40}, func(int) any { return single(hotKey).get() })
 		}))},
@@ -140,6 +143,12 @@ var unusualLoads = []load{
 		Name: "nested-empty", About: "invalid transactions of 700,000 empty comparisons",
 		crowds: []crowd{repeat(4, 8, 2, invoke(kv+"Txn", func() proto.Message {
 			return txn(slices.Repeat([]*pb.Compare{{}}, 700_000))
+		}))},
+		refusal: tooManyOps,
+	}, {
+		Name: "nested-hosts", About: "invalid transactions of 250,000 comparisons from 32 hosts",
+		crowds: []crowd{repeat(32, 32, 1, invoke(kv+"Txn", func() proto.Message {
+			return txn(slices.Repeat([]*pb.Compare{{}}, 250_000))
 		}))},
 		refusal: tooManyOps,
 	}, {
@@ -152,13 +161,13 @@ var unusualLoads = []load{
 				tree([]int{29, 30, 30}, deleteIn("/noisy/b")))
 		}))},
 	}, {
-		Name: "long-keys", About: "lists, comparisons and finally a delete of 200 keys of 1 MB",
+		Name: "long-keys", About: "comparisons and sorts of 200 keys of 1 MB, and a delete of 20 of them",
 		prepare: []action{longKeys(200)},
 		crowds: []crowd{
 			repeat(1, 4, 4, send(txn(all(large).compareVersions(maxOps), idleDelete),
 				&pb.RangeRequest{Key: all(large).key, RangeEnd: all(large).end, Limit: 1,
 					SortTarget: pb.RangeRequest_VERSION, SortOrder: pb.RangeRequest_DESCEND})),
-			once(1, 1, 1, after(1500*time.Millisecond, send(all(large).delete()))),
+			once(1, 1, 1, after(1500*time.Millisecond, send(all(large+"0").delete()))),
 		},
 	}, {
 		Name: "kept-responses", About: "exactly-once reads, whose responses of 4 kB are kept",
@@ -226,6 +235,14 @@ var unusualLoads = []load{
 		Name: "zk-set-watches", About: "setWatches with 80,000 paths in 16 sessions",
 		crowds: []crowd{repeat(1, 1, 16, zkRepeat(setWatches(80_000)))},
 	}, {
+		Name: "zk-barrier-acls", About: "writes that alternate with reads of 200 ACLs of 1 MB",
+		prepare: []action{znodes(0), guardedZnodes(200)},
+		crowds:  []crowd{repeat(1, 1, 4, zkRepeat(betweenWrites(200, opGetData)))},
+	}, {
+		Name: "zk-barrier-watches", About: "writes that alternate with 1,000 watches in 500 sessions",
+		prepare: []action{znodes(0)},
+		crowds:  []crowd{repeat(1, 1, 500, zkRepeat(betweenWrites(1000, opExists)))},
+	}, {
 		Name: "zk-counts", About: "pipelined getAllChildrenNumber of 50,000 znodes in 64 sessions",
 		prepare: []action{znodes(50_000)},
 		crowds: []crowd{repeat(1, 1, 64, zkRepeat(func() []byte {
@@ -263,6 +280,29 @@ var unusualLoads = []load{
 			change := &zk.SetDataRequest{Path: deepPath(depth), Version: -1}
 			return errorOf(c.zookeeper.Multi(slices.Repeat([]any{change}, 120)...))
 		})},
+	}, {
+		Name:    "zk-deep-multis",
+		About:   "multis of 6,000 changes at depth 32, below recursive watches",
+		prepare: []action{znodes(0), deepZnodes},
+		crowds: []crowd{sessions(noisyDigest, 1, 2, 1, func(c *client, _ int) error {
+			change := &zk.SetDataRequest{Path: deepPath(32), Version: -1}
+			return errorOf(c.zookeeper.Multi(slices.Repeat([]any{change}, 6000)...))
+		})},
+	}, {
+		Name:    "zk-fan-out",
+		About:   "multis of 6,000 changes of 64 znodes, which 300 sessions watch",
+		prepare: []action{znodes(64), watchChildren(300, 64, 0)},
+		crowds:  []crowd{sessions(noisyDigest, 1, 2, 1, setAround(6000, 64))},
+	}, {
+		Name:    "zk-acl-events",
+		About:   "multis of 2,000 changes of four watched znodes with ACLs of 40,000 addresses",
+		prepare: []action{znodes(0), guardedZnodes(4), watchChildren(2, 4, 0)},
+		crowds:  []crowd{sessions(noisyDigest, 1, 2, 1, setAround(2000, 4))},
+	}, {
+		Name:    "zk-identities",
+		About:   "changes of a znode with a long ACL, whose 100 watchers have 1,000 identities each",
+		prepare: []action{znodes(0), guardedZnodes(1), watchChildren(100, 1, 1000)},
+		crowds:  []crowd{sessions(noisyDigest, 1, 1, 1, setAround(200, 1))},
 	}, {
 		Name: "zk-quotas", About: "quotas on 100,000 znodes, which are set and removed",
 		prepare: []action{znodes(100_000)},

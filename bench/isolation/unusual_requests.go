@@ -110,10 +110,10 @@ func deleteIn(prefix string) func(int) any {
 // longKeys puts keys of 1 MB that differ only at their ends.
 func longKeys(count int) action {
 	return func(c *client, _ int) error {
-		prefix := large + strings.Repeat("k", megabyte)
+		long := strings.Repeat("k", megabyte)
 		concurrently(4, func(worker int) {
 			for n := worker; n < count; n += 4 {
-				check(c.call(&pb.PutRequest{Key: keyAt(prefix, n)}))
+				check(c.call(&pb.PutRequest{Key: keyAt(fmt.Sprint(large, n/20, long), n)}))
 			}
 		})
 		return nil
@@ -244,6 +244,7 @@ func reconnect(c *client, _ int) error {
 // The requests that the ZooKeeper library cannot send, or not fast enough.
 const (
 	opExists, opGetData, opGetChildren, opMultiRead    = 3, 4, 8, 22
+	opSetData                                          = 5
 	opAuth, opSetWatches, opCount, opAddWatch, opClose = 100, 101, 104, 106, -11
 )
 
@@ -313,6 +314,17 @@ func multiRead(op, count int, path func(int) string) func() []byte {
 	}
 }
 
+// betweenWrites reads `count` children with a watch, after a write that they must wait for.
+func betweenWrites(count, op int) func() []byte {
+	return func() []byte {
+		frames := frame(1, opSetData, noisyZnode, "", -1)
+		for n := range count {
+			frames = append(frames, frame(1, op, child(n), true)...)
+		}
+		return frames
+	}
+}
+
 // setWatches waits for the creation of `count` znodes.
 func setWatches(count int) func() []byte {
 	return func() []byte {
@@ -329,7 +341,8 @@ func guardedZnodes(count int) action {
 	return func(*client, int) error {
 		var acl []zk.ACL
 		for n := range 40_000 {
-			acl = append(acl, zk.ACL{Perms: zk.PermAll, Scheme: "ip", ID: fmt.Sprintf("::%x:1", n)})
+			address := fmt.Sprintf("1.1.%d.%d", n>>8, n&255)
+			acl = append(acl, zk.ACL{Perms: zk.PermAll, Scheme: "ip", ID: address})
 		}
 		acl = append(acl, zk.WorldACL(zk.PermAll)...)
 		values := []any{len(acl)}
@@ -351,7 +364,7 @@ const depth = 4000
 
 func deepPath(levels int) string { return noisyZnode + strings.Repeat("/a", levels) }
 
-// deepZnodes creates a chain of znodes, and gives each a recursive watch at the leader.
+// deepZnodes creates a chain of znodes, and asks for a recursive watch on each at the leader.
 func deepZnodes(*client, int) error {
 	conn := must(zkOpen(members[0]))
 	go func() {
@@ -367,6 +380,35 @@ func deepZnodes(*client, int) error {
 	}
 	go io.Copy(io.Discard, conn)
 	return nil
+}
+
+// setAround sends a multi with `count` changes, which go to the first `children` in turn.
+func setAround(count, children int) action {
+	var changes []any
+	for n := range count {
+		changes = append(changes, &zk.SetDataRequest{Path: child(n % children), Version: -1})
+	}
+	return func(c *client, _ int) error { return errorOf(c.zookeeper.Multi(changes...)) }
+}
+
+// watchChildren opens sessions at the leader, each with a persistent watch on `count` children.
+func watchChildren(sessions, count, identities int) action {
+	return func(*client, int) error {
+		for range sessions {
+			conn := must(zkOpen(members[0]))
+			for n := range identities {
+				must(conn.Write(frame(-4, opAuth, 0, "digest", fmt.Sprint("u", n, ":p"))))
+			}
+			for n := range count {
+				must(conn.Write(frame(1, opAddWatch, child(n), 0)))
+			}
+			for range identities + count {
+				check(skipFrame(conn))
+			}
+			go io.Copy(io.Discard, conn)
+		}
+		return nil
+	}
 }
 
 func toggleQuota(c *client, _ int) error {
