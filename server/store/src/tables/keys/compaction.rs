@@ -1,17 +1,18 @@
 //! Compaction: discarding what no read at or above a revision can see.
 
 use super::bases::Bases;
+use super::history::Released;
 use super::record::Record;
 use super::state::Keys;
-use crate::{Rejection, Revision};
+use crate::Rejection;
 
 impl Keys {
     /// Discards the versions of keys that no read at or above `revision` can see.
     ///
-    /// This takes time proportional to the changes that it passes, and to the old puts that stay.
-    /// It looks up only the tombstones that are dropped. The memory is freed with the last
-    /// snapshot that uses it. So a caller can keep a snapshot during the compaction and drop it on
-    /// another thread, where the memory is then freed.
+    /// This takes time proportional to the tombstones that are dropped, and to the old puts that
+    /// stay. All other changes are accounted for by the summaries in the history. The memory is
+    /// freed with the last snapshot that uses it. So a caller can keep a snapshot during the
+    /// compaction and drop it on another thread, where the memory is then freed.
     pub(crate) fn compact(&mut self, revision: i64) -> Result<(), Rejection> {
         if revision <= self.compact_revision {
             return Err(Rejection::Compacted);
@@ -19,9 +20,10 @@ impl Keys {
         if revision > self.revision {
             return Err(Rejection::FutureRevision);
         }
-        let needed = self.predecessors_across(revision);
-        let bases = self.forget_below(revision, needed);
-        self.totals.set_bases(&bases);
+        let (bases, bases_hash) = self.bases_at(revision);
+        self.totals.subtract(self.released_by(revision));
+        self.totals.bases_hash = bases_hash;
+        self.drop_tombstones_below(revision);
         self.bases = bases;
         self.compact_revision = revision;
         self.history.drop_blocks_below(revision);
@@ -39,70 +41,61 @@ impl Keys {
     }
 
     pub(super) fn hash_oldest_tombstones(&mut self) {
-        let records = self.history.iter_from(self.compact_revision);
-        let oldest = records.take_while(|record| record.revision().main == self.compact_revision);
+        let oldest = self.history.iter_at(self.compact_revision);
         let tombstones = oldest.filter(|record| record.is_tombstone());
         self.oldest_tombstones_hash =
             tombstones.fold(0, |sum, record| sum.wrapping_add(record.hash()));
     }
 
-    /// Finds the versions of keys that were written before `revision` and superseded after it, and
-    /// returns their revisions, sorted. Reads at `revision` still see these versions after a
-    /// compaction.
-    ///
-    /// Also subtracts these versions, and the older ones superseded exactly at `revision`, from the
-    /// table's size totals. The surviving versions are subtracted too, because `compact` then adds
-    /// all of them with `set_bases`, and they would otherwise count twice.
-    fn predecessors_across(&mut self, revision: i64) -> Vec<Revision> {
-        let mut needed = Vec::new();
-        for record in self.history.linking_across(revision) {
-            let previous = record.previous().expect("the record has a link");
-            self.totals.forget_predecessor(record, self.compact_revision);
-            if record.revision().main > revision {
-                needed.push(previous.revision);
+    /// Returns the puts that were written before `revision` and superseded after it, and the sum of
+    /// their hashes. Reads at `revision` still see these puts after a compaction.
+    fn bases_at(&self, revision: i64) -> (Bases, u64) {
+        let links = self.history.linking_across(revision).filter_map(Record::previous);
+        let mut needed: Vec<_> = links.map(|previous| previous.revision).collect();
+        needed.sort_unstable();
+        let mut bases = Vec::with_capacity(needed.len());
+        let mut hash = 0_u64;
+        for needed in needed {
+            // A tombstone is not needed, and an earlier compaction may have dropped it.
+            if let Some(put) = self.find(needed).filter(|record| !record.is_tombstone()) {
+                hash = hash.wrapping_add(put.hash());
+                bases.push((needed, put.clone()));
             }
         }
-        needed.sort_unstable();
-        needed
+        (Bases::from_sorted(bases), hash)
     }
 
-    /// For a compaction at `revision`, subtracts the older changes from the table's size and hash
-    /// totals, and removes their tombstones from the tree of deleted keys. Returns the superseded
-    /// puts whose revisions are in `needed`: reads at `revision` still see them, so the caller adds
-    /// them to the totals again.
-    fn forget_below(&mut self, revision: i64, needed: Vec<Revision>) -> Bases {
-        let mut needed = needed.into_iter().peekable();
-        let mut bases = Vec::new();
-        let mut keep_if_needed = |record: &Record| {
-            // A tombstone dropped by an earlier compaction is not needed, and neither is one that
-            // is dropped now.
-            while needed.next_if(|needed| *needed < record.revision()).is_some() {}
-            if needed.next_if_eq(&record.revision()).is_some() && !record.is_tombstone() {
-                bases.push((record.revision(), record.clone()));
-            }
+    /// Returns what a compaction at `revision` releases.
+    ///
+    /// The changes at a compact revision stay, but the earlier puts that they have superseded go.
+    /// So the records at the old and at the new compact revision count only in part.
+    fn released_by(&self, revision: i64) -> Released {
+        let links_back = |record: &&Record| {
+            record.previous_main().is_some_and(|previous| previous < record.revision().main)
         };
-        for base in self.bases.values() {
-            keep_if_needed(base);
+        let mut released = self.history.released_below(revision);
+        released.subtract(self.history.released_below(self.compact_revision));
+        for record in self.history.iter_at(self.compact_revision).filter(links_back) {
+            released.subtract(Released::of_predecessor(record));
         }
-        for record in self.history.iter_from(self.compact_revision) {
-            if record.revision().main >= revision {
-                break;
-            }
-            keep_if_needed(record);
-            self.totals.forget(record);
-            self.totals.forget_predecessor(record, self.compact_revision);
-            if record.is_tombstone() {
-                self.compacted_tombstones.insert(record.revision(), record.key());
-                self.compacted_tombstones.limit(self.live.len(), revision);
-                let is_newest = |newest: &Record| newest.revision() == record.revision();
-                if self.dead.get(record.key()).is_some_and(is_newest) {
-                    self.dead.remove(record.key());
-                } else {
-                    self.earlier.remove(record);
-                }
+        for record in self.history.iter_at(revision).filter(links_back) {
+            released.add(Released::of_predecessor(record));
+        }
+        released
+    }
+
+    /// Removes the tombstones below `revision` from the trees, and remembers them for checkpoints.
+    fn drop_tombstones_below(&mut self, revision: i64) {
+        for record in self.history.tombstones(self.compact_revision..revision) {
+            self.compacted_tombstones.insert(record.revision(), record.key());
+            self.compacted_tombstones.limit(self.live.len(), revision);
+            let is_newest = |newest: &Record| newest.revision() == record.revision();
+            if self.dead.get(record.key()).is_some_and(is_newest) {
+                self.dead.remove(record.key());
+            } else {
+                self.earlier.remove(record);
             }
         }
-        Bases::from_sorted(bases)
     }
 
     /// Drops the current put of `key` while an incremental checkpoint is restored. Called when the

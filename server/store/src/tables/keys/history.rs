@@ -1,129 +1,101 @@
-//! All changes since the compaction, in the order of their revisions, in blocks.
+//! All changes since the compaction, in the order of their revisions, in segments of blocks.
 //!
-//! A clone only increments two reference counts; a compaction drops whole blocks; a reader can
-//! continue from any revision.
+//! A clone only increments three reference counts; a compaction drops whole segments and blocks; a
+//! reader can continue from any revision.
 
-use std::cmp::Ordering;
+mod block;
+mod released;
+
+use std::ops::Range;
 use std::sync::Arc;
 
-use imbl::OrdMap;
-
+use self::block::{BLOCK_RECORDS, Block, SEGMENT_BLOCKS, Sealed, Segment, Summary};
+pub(super) use self::released::Released;
 use super::record::Record;
 use crate::Revision;
-
-/// The number of MVCC records in a full block. It is small because a write after a snapshot copies
-/// the last block's pointers, but large enough that the map of blocks takes only a hundredth of the
-/// records' memory.
-const BLOCK_RECORDS: usize = 64;
-
-/// Consecutive MVCC records, with summaries that spare readers the cache misses of visiting them.
-#[derive(Debug, Clone, Default)]
-struct Block {
-    records: Vec<Record>,
-    /// A bitmap of the positions after the first at which a revision begins.
-    starts: u64,
-    /// The lowest main revision that any of the records links back to.
-    oldest_previous: Option<i64>,
-}
-
-impl Block {
-    fn append(&mut self, record: Record, sub: u32) {
-        let position = self.records.len();
-        self.starts |= u64::from(sub == 0 && position > 0) << position;
-        self.oldest_previous = self.oldest_previous.into_iter().chain(record.previous_main()).min();
-        self.records.reserve_exact(BLOCK_RECORDS - position);
-        self.records.push(record);
-    }
-
-    /// Returns the record at `revision`, given the revision of the `first` record.
-    fn lookup(&self, first: Revision, revision: Revision) -> Option<&Record> {
-        let position = match (revision.main - first.main).min(BLOCK_RECORDS as i64) {
-            0 => (revision.sub - first.sub) as usize,
-            distance => {
-                // Each step clears the lowest bit.
-                let starts = (1..distance).fold(self.starts, |bits, _| bits & bits.wrapping_sub(1));
-                starts.trailing_zeros() as usize + revision.sub as usize
-            }
-        };
-        // The position is wrong only if the revisions have gaps.
-        self.records.get(position).filter(|record| record.revision() == revision).or_else(|| {
-            self.records.get(self.records.binary_search_by_key(&revision, Record::revision).ok()?)
-        })
-    }
-
-    /// The number of records before `start`.
-    fn rank(&self, start: Revision) -> usize {
-        self.records.partition_point(|record| record.revision() < start)
-    }
-}
-
-/// The first and last revision of a block. Overlapping spans are equal, which is an order because
-/// blocks never overlap. So an ordinary lookup finds the block of a revision, which is several
-/// times faster than a search for the preceding key.
-#[derive(Debug, Clone, Copy, Eq)]
-struct Span(Revision, Revision);
-
-impl Ord for Span {
-    fn cmp(&self, other: &Self) -> Ordering {
-        (self.0 > other.1).cmp(&(other.0 > self.1))
-    }
-}
-
-impl PartialOrd for Span {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Span {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
 
 /// An append-only sequence of MVCC records, ascending by revision, whose beginning can be dropped.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History {
-    /// Full blocks, by the revisions of their MVCC records.
-    sealed: OrdMap<Span, Arc<Block>>,
+    /// The segments that no longer grow, each with its last revision. None of them is empty.
+    closed: Arc<Vec<(Revision, Arc<Segment>)>>,
+    /// The segment to which full blocks are appended; never full.
+    open: Arc<Segment>,
     /// The newest block of MVCC records, to which records are appended; never full.
     tail: Arc<Block>,
+}
+
+fn start_of(main: i64) -> Revision {
+    Revision { main, sub: 0 }
 }
 
 impl History {
     pub(crate) fn push(&mut self, record: Record) {
         let revision = record.revision();
-        if let Some(last) = self.last() {
-            assert!(last.revision() < revision, "history ascends by revision");
+        assert!(self.last_revision() < Some(revision), "history ascends by revision");
+        Arc::make_mut(&mut self.tail).append(record, revision);
+        if self.tail.records.len() < BLOCK_RECORDS {
+            return;
         }
-        Arc::make_mut(&mut self.tail).append(record, revision.sub);
-        if self.tail.records.len() == BLOCK_RECORDS {
-            let full = std::mem::take(&mut self.tail);
-            self.sealed.insert(Span(full.records[0].revision(), revision), full);
+        let block = std::mem::take(&mut self.tail);
+        let sealed = Sealed { first: block.records[0].revision(), last: revision, block };
+        Arc::make_mut(&mut self.open).append(sealed);
+        if self.open.blocks.len() == SEGMENT_BLOCKS {
+            Arc::make_mut(&mut self.closed).push((revision, std::mem::take(&mut self.open)));
         }
     }
 
-    fn last(&self) -> Option<&Record> {
-        self.tail.records.last().or_else(|| self.sealed.get_max()?.1.records.last())
+    fn last_revision(&self) -> Option<Revision> {
+        let of_tail = self.tail.records.last().map(Record::revision);
+        let of_open = || Some(self.open.blocks.last()?.last);
+        of_tail.or_else(of_open).or_else(|| Some(self.closed.last()?.0))
     }
 
     pub(crate) fn get(&self, revision: Revision) -> Option<&Record> {
-        if let Some((Span(first, _), block)) = self.sealed.get_key_value(&Span(revision, revision))
-        {
-            return block.lookup(*first, revision);
-        }
-        let first = self.tail.records.first().map(Record::revision).filter(|&it| it <= revision)?;
-        self.tail.lookup(first, revision)
+        let segment = self.segments_from(revision).next()?;
+        let (first, block) = match segment.blocks_from(revision).first() {
+            Some(sealed) => (sealed.first, &sealed.block),
+            None => (self.tail.records.first()?.revision(), &self.tail),
+        };
+        if first <= revision { block.lookup(first, revision) } else { None }
+    }
+
+    /// The number of closed segments whose records are all below `start`.
+    fn segments_below(&self, start: Revision) -> usize {
+        self.closed.partition_point(|(last, _)| *last < start)
+    }
+
+    /// Returns the segments that may have records at or after `start`.
+    fn segments_from(&self, start: Revision) -> impl Iterator<Item = &Segment> {
+        let closed = self.closed[self.segments_below(start)..].iter();
+        closed.map(|(_, segment)| &**segment).chain([&*self.open])
     }
 
     /// Returns the blocks that may have records at or after `start`.
     fn blocks_from(&self, start: Revision) -> impl Iterator<Item = &Arc<Block>> {
-        self.sealed.range(Span(start, start)..).map(|(_, block)| block).chain([&self.tail])
+        let sealed = self.segments_from(start).flat_map(move |segment| segment.blocks_from(start));
+        sealed.map(|sealed| &sealed.block).chain([&self.tail])
+    }
+
+    /// Like [`Self::blocks_from`], but skips the segments and blocks whose summaries are not
+    /// `wanted`. Also returns a lower bound on each block's main revisions.
+    fn blocks_where(
+        &self,
+        start: Revision,
+        wanted: impl Fn(&Summary) -> bool + Copy,
+    ) -> impl Iterator<Item = (i64, &Block)> {
+        let tail = self.tail.records.first().map(|first| (first.revision().main, &*self.tail));
+        self.segments_from(start)
+            .filter(move |segment| wanted(&segment.summary))
+            .flat_map(move |segment| segment.blocks_from(start))
+            .map(|sealed| (sealed.first.main, &*sealed.block))
+            .chain(tail)
+            .filter(move |(_, block)| wanted(&block.summary))
     }
 
     /// Returns the MVCC records whose main revision is at least `main`, in order.
     pub(crate) fn iter_from(&self, main: i64) -> impl Iterator<Item = &Record> {
-        let start = Revision { main, sub: 0 };
+        let start = start_of(main);
         let mut blocks = self.blocks_from(start);
         let first = blocks.find_map(|block| {
             let rest = &block.records[block.rank(start)..];
@@ -132,15 +104,45 @@ impl History {
         first.unwrap_or_default().iter().chain(blocks.flat_map(|block| &block.records))
     }
 
-    /// Returns the MVCC records from the revision `main` on whose previous changes are below it.
+    /// Returns the MVCC records of the revision `main`, in order.
+    pub(super) fn iter_at(&self, main: i64) -> impl Iterator<Item = &Record> {
+        self.iter_from(main).take_while(move |record| record.revision().main == main)
+    }
+
+    /// Returns the MVCC records after the revision `main` whose previous changes are below it.
     pub(super) fn linking_across(&self, main: i64) -> impl Iterator<Item = &Record> {
-        let is_below = move |previous: Option<i64>| previous.is_some_and(|it| it < main);
-        self.blocks_from(Revision { main, sub: 0 })
-            .filter(move |block| is_below(block.oldest_previous))
-            .flat_map(|block| &block.records)
+        self.blocks_where(start_of(main + 1), move |summary| summary.oldest_previous < main)
+            .flat_map(move |(first, block)| block.linking_further_than(first - main))
             .filter(move |record| {
-                is_below(record.previous_main()) && record.revision().main >= main
+                record.previous_main().is_some_and(|it| it < main) && record.revision().main > main
             })
+    }
+
+    /// Returns the tombstones whose main revisions are in `mains`, in order.
+    pub(super) fn tombstones(&self, mains: Range<i64>) -> impl Iterator<Item = &Record> {
+        self.blocks_where(start_of(mains.start), |summary| summary.has_tombstones)
+            .take_while(move |&(first, _)| first < mains.end)
+            .flat_map(|(_, block)| &block.records)
+            .filter(move |record| record.is_tombstone() && mains.contains(&record.revision().main))
+    }
+
+    /// Returns the sum of [`Released::with_predecessor`] for the records below the revision `main`.
+    pub(super) fn released_below(&self, main: i64) -> Released {
+        let end = start_of(main);
+        let mut sum = Released::default();
+        for (_, segment) in &self.closed[..self.segments_below(end)] {
+            sum.add(segment.summary.released);
+        }
+        let blocks = self.segments_from(end).take(1).flat_map(|segment| &segment.blocks);
+        for sealed in blocks.take_while(|sealed| sealed.last < end) {
+            sum.add(sealed.block.summary.released);
+        }
+        for block in self.blocks_from(end).take(1) {
+            for record in &block.records[..block.rank(end)] {
+                sum.add(Released::with_predecessor(record));
+            }
+        }
+        sum
     }
 
     /// Returns the first MVCC record at or after `start`, together with the rest of its block;
@@ -155,13 +157,12 @@ impl History {
     /// Drops the blocks whose changes are all below the revision `main`. Up to one block of changes
     /// below that revision may stay.
     pub(crate) fn drop_blocks_below(&mut self, main: i64) {
-        while let Some(&(span, _)) = self.sealed.get_min() {
-            if span.1.main >= main {
-                return;
-            }
-            self.sealed.remove(&span);
-        }
-        if self.tail.records.last().is_some_and(|last| last.revision().main < main) {
+        let start = start_of(main);
+        let mut closed = self.closed[self.segments_below(start)..].to_vec();
+        let first = closed.first_mut().map_or(&mut self.open, |(_, segment)| segment);
+        *first = Arc::new(first.without_blocks_below(start));
+        self.closed = Arc::new(closed);
+        if self.tail.records.last().is_some_and(|last| last.revision() < start) {
             self.tail = Arc::default();
         }
     }
@@ -197,10 +198,12 @@ impl Iterator for Run {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
 
     use proptest::prelude::*;
 
     use super::*;
+    use crate::ValueView;
     use crate::tables::keys::record::Change;
 
     /// Generates up to 400 ascending revisions of one to three changes each, with some gaps.
@@ -216,8 +219,57 @@ mod tests {
         })
     }
 
+    /// Returns changes of keys with very different frequencies, which link to each other.
+    fn linked_records(revisions: &[Revision], keys: &[u8]) -> Vec<Record> {
+        let mut newest = BTreeMap::<u8, Record>::new();
+        let mut records = Vec::new();
+        for (&revision, &draw) in revisions.iter().zip(keys.iter().cycle()) {
+            let key = draw.leading_zeros() as u8;
+            let value = ValueView::Loaded(&[0; 300][..usize::from(draw)]);
+            let put = Change::Put { create_revision: 1, version: 1, lease: 0, value };
+            let change = if draw % 50 == 1 { Change::Delete } else { put };
+            let record = Record::new(revision, &[key], change, newest.get(&key));
+            newest.insert(key, record.clone());
+            records.push(record);
+        }
+        records
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn summaries_give_the_results_of_visiting_every_record(
+            revisions in revisions(),
+            keys in proptest::collection::vec(any::<u8>(), 1..1000),
+            cut in 0..400_i64,
+            steps in proptest::collection::vec(1..400_i64, 8),
+        ) {
+            let records = linked_records(&revisions, &keys);
+            let mut history = History::default();
+            for record in &records { history.push(record.clone()); }
+            history.drop_blocks_below(cut);
+            let select = |wanted: &dyn Fn(&Record, i64) -> bool| -> Vec<Revision> {
+                let selected = records.iter().filter(|it| wanted(it, it.revision().main));
+                selected.map(Record::revision).collect()
+            };
+            for main in steps.into_iter().map(|step| cut + step) {
+                let linking: Vec<_> = history.linking_across(main).map(Record::revision).collect();
+                let links = |it: &Record| it.previous_main().is_some_and(|it| it < main);
+                prop_assert_eq!(linking, select(&|it, at| at > main && links(it)));
+
+                let mains = cut..main;
+                let found = history.tombstones(mains.clone()).map(Record::revision);
+                let expected = select(&|it, at| mains.contains(&at) && it.is_tombstone());
+                prop_assert_eq!(found.collect::<Vec<_>>(), expected);
+
+                let mut sum = history.released_below(cut);
+                for record in records.iter().filter(|it| mains.contains(&it.revision().main)) {
+                    sum.add(Released::with_predecessor(record));
+                }
+                prop_assert_eq!(history.released_below(main), sum);
+            }
+        }
 
         #[test]
         fn history_matches_a_sorted_list_under_front_truncation(

@@ -105,21 +105,6 @@ impl Previous {
         self.data_bytes.into()
     }
 
-    /// The number of bytes that the key's previous version added to `Totals::superseded_bytes` when
-    /// it was superseded; 0 for a tombstone, which is counted there from its creation.
-    pub(crate) fn superseded_bytes(&self) -> u64 {
-        if self.data_bytes == 0 { 0 } else { u64::from(self.data_bytes) + RECORD_OVERHEAD_BYTES }
-    }
-
-    /// The size of the key's previous value, given the length of the key.
-    pub(super) fn value_bytes(&self, key_bytes: usize) -> ValueBytes {
-        ValueBytes::new(
-            (self.data_bytes as usize).saturating_sub(key_bytes),
-            self.is_stored,
-            self.has_lease,
-        )
-    }
-
     /// Stores this link to a key's previous change in `numbers`, the integer fields of the key's
     /// next record. `main` is the main revision of that next record.
     fn enter(&self, main: i64, numbers: &mut Numbers) {
@@ -138,6 +123,11 @@ impl Previous {
             numbers.set(sub, milestone.sub.into());
         }
     }
+}
+
+/// Splits [`Number::PreviousBytes`] into the fields `data_bytes`, `is_stored` and `has_lease`.
+fn unpack_previous_bytes(number: u64) -> (u32, bool, bool) {
+    ((number >> 2) as u32, number & 1 == 1, number & 2 == 2)
 }
 
 impl Record {
@@ -317,11 +307,13 @@ impl Record {
             main: main - numbers.get(distance) as i64,
             sub: small(sub),
         };
+        let (data_bytes, is_stored, has_lease) =
+            unpack_previous_bytes(numbers.get(Number::PreviousBytes));
         Some(Previous {
             revision: Revision { main, sub: small(Number::PreviousSub) },
-            data_bytes: (numbers.get(Number::PreviousBytes) >> 2) as u32,
-            is_stored: numbers.get(Number::PreviousBytes) & 1 == 1,
-            has_lease: numbers.get(Number::PreviousBytes) & 2 == 2,
+            data_bytes,
+            is_stored,
+            has_lease,
             changes_before: small(Number::ChangesBefore),
             milestones: MILESTONE_FIELDS.map(milestone),
         })
@@ -331,6 +323,20 @@ impl Record {
     pub(super) fn previous_main(&self) -> Option<i64> {
         let [_, main, _, _, _, _, since_previous] = leading(self.parts().0);
         Some((main - since_previous.checked_sub(1)?) as i64)
+    }
+
+    /// The size of the put that this record has superseded, as in [`Self::size_bytes`], and the
+    /// size of that put's value. Both are zero if the previous change is a delete, or is unknown.
+    pub(super) fn predecessor_bytes(&self) -> (u64, ValueBytes) {
+        let [key_bytes, .., previous_bytes] =
+            leading::<{ Number::PreviousBytes as usize + 1 }>(self.parts().0);
+        let (data_bytes, is_stored, has_lease) = unpack_previous_bytes(previous_bytes);
+        if data_bytes == 0 {
+            return (0, ValueBytes::default());
+        }
+        let data_bytes = u64::from(data_bytes);
+        let value_bytes = ValueBytes::new((data_bytes - key_bytes) as usize, is_stored, has_lease);
+        (data_bytes + RECORD_OVERHEAD_BYTES, value_bytes)
     }
 
     /// Stores what the key's next record knows about this one in that record's `numbers`.
@@ -479,7 +485,7 @@ pub(super) fn read_ahead<'a>(records: impl IntoIterator<Item = &'a Record>) {
 /// Two totals over a set of values, in bytes: the values that are eligible to be in files, and the
 /// values that this member actually stores out of line (in files, or waiting to be written to one).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct ValueBytes {
+pub(crate) struct ValueBytes {
     /// The size of the values that are long enough to be moved to files, whether they were moved or
     /// not; the same on all members.
     pub(super) movable: u64,

@@ -1,6 +1,6 @@
 //! Sums over the records of the table of the keys: hashes and sizes.
 
-use super::bases::Bases;
+use super::history::Released;
 use super::record::{Record, ValueBytes};
 use super::tree::Tree;
 
@@ -44,30 +44,11 @@ impl Totals {
         self.superseded_records += 1;
     }
 
-    pub(super) fn forget(&mut self, record: &Record) {
-        self.history_hash = self.history_hash.wrapping_sub(record.hash());
-        if record.is_tombstone() {
-            self.superseded_bytes -= record.size_bytes();
-            self.superseded_records -= 1;
-        }
-    }
-
-    pub(super) fn forget_predecessor(&mut self, record: &Record, compact_revision: i64) {
-        let Some(previous) = record.previous() else { return };
-        // At the compact revision itself, earlier records are dropped already.
-        if record.revision().main > compact_revision || previous.revision.main >= compact_revision {
-            self.superseded_bytes -= previous.superseded_bytes();
-            self.superseded_records -= u64::from(previous.superseded_bytes() > 0);
-            self.values.subtract(previous.value_bytes(record.key().len()));
-        }
-    }
-
-    pub(super) fn set_bases(&mut self, bases: &Bases) {
-        self.bases_hash = bases.values().fold(0, |sum, base| sum.wrapping_add(base.hash()));
-        for base in bases.values() {
-            self.add_superseded(base);
-            self.values.add(base.value_bytes());
-        }
+    pub(super) fn subtract(&mut self, released: Released) {
+        self.history_hash = self.history_hash.wrapping_sub(released.history_hash);
+        self.superseded_bytes -= released.superseded_bytes;
+        self.superseded_records -= released.superseded_records;
+        self.values.subtract(released.values);
     }
 }
 

@@ -29,7 +29,7 @@ fn record_fields_round_trip() {
     assert_eq!(first.previous(), None);
     let second = put(Revision { main: 3, sub: 1 }, 2, Some(&first));
     assert_eq!(second.previous(), Some(first.as_previous()));
-    assert_eq!(second.previous().map(|first| first.superseded_bytes()), Some(first.size_bytes()));
+    assert_eq!(second.predecessor_bytes(), (first.size_bytes(), first.value_bytes()));
     let pair = second.key_value(&Values::default()).expect("a put has a pair");
     assert_eq!((&pair.key[..], &pair.value.clone().into_bytes()[..]), (&b"key"[..], &b"value"[..]));
     assert_eq!((pair.create_revision, pair.mod_revision, pair.version, pair.lease), (2, 3, 2, 7));
@@ -40,7 +40,7 @@ fn record_fields_round_trip() {
         (Change::Delete, None)
     );
     assert_eq!(tombstone.generation(), (2, Some(4)));
-    assert_eq!(tombstone.as_previous().superseded_bytes(), 0);
+    assert_eq!(tombstone.as_previous().data_bytes, 0);
 }
 
 /// Generates non-negative numbers of every bit length.
