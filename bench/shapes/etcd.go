@@ -87,6 +87,16 @@ var rangeShapes = []shape{
 	oldPages("old-pages", "written twice since", 0.3, func(n int) { fill(n); fill(n) }),
 	oldPages("old-pages-deleted", "deleted since", 0.8, func(int) { deleteAll() }),
 	oldPages("old-pages-recreated", "deleted and created since", 0.8, func(n int) { deleteAll(); fill(n) }),
+	{"old-small-ranges", "old ranges of 20 keys with a limit of 5, of N keys that were written twice since", 50_000, 0.8, func(n int) func() {
+		revision := fill(n)
+		fill(n)
+		fill(n)
+		return repeat(5000, func(at int) {
+			first := at * 7919 % (n - 20)
+			options := []v3.OpOption{v3.WithRange(key(first + 20)), v3.WithRev(revision), v3.WithLimit(5)}
+			expect(int(must(etcd().Get(ctx, key(first), options...)).Count), 20)
+		})
+	}},
 	{"old-pages-created", "old pages of a range whose N keys were created since", 50_000, 0.8, func(n int) func() {
 		revision := fill(0)
 		fill(n)

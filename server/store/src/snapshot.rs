@@ -55,7 +55,7 @@ impl Snapshot {
         Self::new(state, self.time_us)
     }
 
-    fn keys(&self) -> &Keys {
+    pub(crate) fn keys(&self) -> &Keys {
         self.state.keys()
     }
 
@@ -92,7 +92,7 @@ impl Snapshot {
         request: &RangeRequest,
         budget: Budget,
     ) -> Result<Option<Selection>, Rejection> {
-        range::select(self.keys(), self.keys().revision(), request, budget)
+        range::select_locally(self.keys(), request, budget)
     }
 
     /// Executes a read-only transaction, which must have passed [`crate::check_txn`].

@@ -39,6 +39,12 @@ impl Keys {
         self.generations_before(interval, change).into_iter().map(Iterator::count).sum()
     }
 
+    /// Counts the generations of the keys in `interval`, at any revision, in logarithmic time. A
+    /// read at an old revision visits at most these.
+    pub(crate) fn count_generations(&self, interval: &Interval<'_>) -> usize {
+        self.live.count(interval) + self.dead.count(interval) + self.earlier.count(interval)
+    }
+
     /// Returns the generations that existed just before `change`, from each of the three trees.
     fn generations_before<'a>(
         &'a self,

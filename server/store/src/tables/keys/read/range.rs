@@ -14,6 +14,9 @@ use crate::{
 /// The number of keys above which a read without filters or sorting streams its key-value pairs
 /// directly from the tree, instead of first collecting them in a list.
 const MAX_LISTED_KEYS: usize = 1024;
+/// The number of keys of a budget that one generation counts as in a read at an old revision, which
+/// follows several links for each.
+const KEYS_PER_GENERATION: usize = 4;
 
 /// Executes `request` on the table. `revision` is the latest revision: the table's own or, within a
 /// transaction that has written, the revision being written.
@@ -38,15 +41,8 @@ pub(crate) fn select(
         return Err(Rejection::FutureRevision);
     }
     let interval = Interval::parse(&request.key, &request.range_end);
-    let mut reading = Reading {
-        values: &keys.values,
-        request,
-        revision,
-        budget,
-        cap: fetch_cap(request),
-        count: None,
-    };
     if request.revision <= 0 || request.revision == revision {
+        let mut reading = Reading::new(keys, revision, request, budget);
         let present = keys.iter_latest(&interval);
         reading.count = Some(present.len());
         if budget == Budget::UNLIMITED && present.len() > MAX_LISTED_KEYS && is_in_place(request) {
@@ -71,9 +67,39 @@ pub(crate) fn select(
     if budget != Budget::UNLIMITED && !matches!(interval, Interval::Point(_)) {
         return Ok(None);
     }
+    Ok(select_past(keys, revision, request, budget)?)
+}
+
+/// Like [`select`], for a read that is not part of a log entry, so that it need not give up in the
+/// same cases as earlier releases. It also reads a range at an old revision if that range is small.
+pub(crate) fn select_locally(
+    keys: &Keys,
+    request: &RangeRequest,
+    budget: Budget,
+) -> Result<Option<Selection>, Rejection> {
+    let interval = Interval::parse(&request.key, &request.range_end);
+    let is_past = (keys.compact_revision().max(1)..keys.revision()).contains(&request.revision);
+    if is_past
+        && !matches!(interval, Interval::Point(_))
+        && keys.count_generations(&interval) <= budget.keys / KEYS_PER_GENERATION
+    {
+        return Ok(select_past(keys, keys.revision(), request, budget)?);
+    }
+    select(keys, keys.revision(), request, budget)
+}
+
+/// Reads at the request's revision, which must be neither compacted nor in the future.
+fn select_past(
+    keys: &Keys,
+    revision: i64,
+    request: &RangeRequest,
+    budget: Budget,
+) -> Result<Option<Selection>, ValueError> {
+    let interval = Interval::parse(&request.key, &request.range_end);
     let change = Revision { main: request.revision + 1, sub: 0 };
-    reading.count = count_unless_scanned(keys, request, change);
-    Ok(reading.select(keys.iter_at(&interval, request.revision))?)
+    let count = count_unless_scanned(keys, request, change);
+    let reading = Reading { count, ..Reading::new(keys, revision, request, budget) };
+    reading.select(keys.iter_at(&interval, request.revision))
 }
 
 /// Like [`select`], for a read within a transaction that has passed [`check_revision`].
@@ -98,14 +124,8 @@ pub(crate) fn select_before(
     request: &RangeRequest,
 ) -> Result<Selection, ValueError> {
     let interval = Interval::parse(&request.key, &request.range_end);
-    let reading = Reading {
-        values: &keys.values,
-        request,
-        revision,
-        budget: Budget::UNLIMITED,
-        cap: fetch_cap(request),
-        count: count_unless_scanned(keys, request, change),
-    };
+    let count = count_unless_scanned(keys, request, change);
+    let reading = Reading { count, ..Reading::new(keys, revision, request, Budget::UNLIMITED) };
     Ok(reading
         .select(keys.iter_before(&interval, change))?
         .expect("without a limit nothing is given up"))
@@ -167,7 +187,12 @@ struct Reading<'a> {
     count: Option<usize>,
 }
 
-impl Reading<'_> {
+impl<'r> Reading<'r> {
+    fn new(keys: &'r Keys, revision: i64, request: &'r RangeRequest, budget: Budget) -> Self {
+        let cap = fetch_cap(request);
+        Reading { values: &keys.values, request, revision, budget, cap, count: None }
+    }
+
     fn select_in_place(&self, mut present: Walk) -> Selection {
         let count = present.len();
         let request = self.request;
@@ -402,7 +427,12 @@ mod tests {
         assert_eq!(found(&limited, 100, 30), Some((2, 100)), "one more than the limit is fetched");
         assert_eq!(found(&limited, 2, 30), None);
         let past = RangeRequest { revision: 50, ..all };
-        assert_eq!(found(&past, 100, 1_000), None, "nobody knows how many have been there");
+        assert_eq!(found(&past, 100, 1_000), None, "100 generations take more than 100 keys");
+        assert_eq!(found(&past, 400, 1_000), Some((49, 49)));
+        assert_eq!(found(&past, 400, 489), None);
+        let budget = Budget { keys: 400, bytes: 1_000 };
+        let in_entry = select(snapshot.keys(), snapshot.revision(), &past, budget);
+        assert!(in_entry.is_ok_and(|it| it.is_none()), "apply defers it, as 0.1.0 does");
         let point = RangeRequest { key: "001".into(), range_end: "".into(), ..past };
         assert_eq!(found(&point, 1, 10), Some((1, 1)));
     }

@@ -33,16 +33,24 @@ impl EarlierGenerations {
         change: Revision,
         tie_break: F,
     ) -> Existing<'_, F> {
-        let start = escape(interval.start());
-        let end = match interval {
-            Interval::Point(_) => [&start[..], &ESCAPED_ZERO].concat(),
-            Interval::Span(_, end) => escape(end),
-            Interval::From(_) => {
-                return self.0.existing(&Interval::From(&start), change, tie_break);
-            }
-        };
-        self.0.existing(&Interval::Span(&start, &end), change, tie_break)
+        with_entry_keys(interval, |entries| self.0.existing(entries, change, tie_break))
     }
+
+    /// The number of entries for the keys in `interval`.
+    pub(crate) fn count(&self, interval: &Interval<'_>) -> usize {
+        with_entry_keys(interval, |entries| self.0.count(entries))
+    }
+}
+
+/// Calls `read` with the range of the entries that belong to the keys in `interval`.
+fn with_entry_keys<T>(interval: &Interval<'_>, read: impl FnOnce(&Interval<'_>) -> T) -> T {
+    let start = escape(interval.start());
+    let end = match interval {
+        Interval::Point(_) => [&start[..], &ESCAPED_ZERO].concat(),
+        Interval::Span(_, end) => escape(end),
+        Interval::From(_) => return read(&Interval::From(&start)),
+    };
+    read(&Interval::Span(&start, &end))
 }
 
 /// The end of a key in an entry. It sorts before any continuation of that key.

@@ -84,6 +84,11 @@ impl Tree {
         }
     }
 
+    /// The number of records in a key range.
+    pub(crate) fn count(&self, interval: &Interval<'_>) -> usize {
+        self.ranks(interval).len()
+    }
+
     /// Returns a cursor over the records of a key range. The cursor does not borrow the tree.
     pub(crate) fn walk(&self, interval: &Interval<'_>) -> Walk {
         Walk::new(&self.root, interval.start(), self.ranks(interval).len())
