@@ -12,6 +12,7 @@ mod gauges;
 mod process;
 mod quotas;
 mod space;
+mod threads;
 
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ pub(crate) use self::exposition::CONTENT_TYPE;
 pub(crate) use self::gauges::ScrapeInput;
 use self::process::ProcessMetrics;
 use self::space::Volumes;
+use self::threads::ThreadMetrics;
 use crate::options::Options;
 
 /// The registry of a member's metrics, as served at `/metrics`.
@@ -44,6 +46,7 @@ impl Metrics {
         registry.register_collector(Box::new(CertificateMetrics(options.read_validity.clone())));
         if !service.host().is_simulated() {
             registry.register_collector(Box::new(ProcessMetrics::new()));
+            registry.register_collector(Box::new(ThreadMetrics::default()));
         }
         let mut all = Metrics {
             volumes: (!service.host().is_simulated())
