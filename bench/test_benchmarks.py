@@ -34,6 +34,7 @@ CASES = [
     case("groups", "groups --rounds=1", ["Tenure", "dragonboat"], "--groups=10"),
     case("growth", "growth", ["puts /s", "CPU of all members, µs a put"], f"{SHORT} --keys=1000"),
     case("headline", f"headline {SHORT}", BOTH),
+    case("history", "history --rounds=1", ["Tenure"], "--nodes=1000 --revisions=10000"),
     case("kubernetes", "kubernetes --rounds=1 --seconds=3", [*BOTH, "ratio"]),
     case("replicated", f"replicated {SHORT}", ["proposals /s", "p50, µs", "p99, µs"]),
     case("scale", "scale --rounds=1 --without-etcd", ["Tenure"], "--keys=50000 --clients=100"),

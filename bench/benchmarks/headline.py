@@ -101,7 +101,7 @@ def measure_state(sandbox, system):
     yield MEMORY, statistics.mean(sizes) / MIB
     follower = cluster.followers()[0]
     yield SNAPSHOT, float(stock(cluster, "snapshot", member=follower))
-    yield COMPACTION, float(stock(cluster, "compaction", member=follower))
+    yield COMPACTION, float(stock(cluster, "compaction", 0, member=follower))
 
 
 def advantage(row, own, other):

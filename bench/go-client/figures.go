@@ -17,12 +17,12 @@ const clockTick = 10 * time.Millisecond
 
 type cpuTime struct {
 	total time.Duration
-	// The time of Tenure's event-loop thread.
-	eventLoop time.Duration
+	// The times of two of Tenure's threads.
+	eventLoop, checkpoints time.Duration
 }
 
 // measureCPU returns the CPU time that the processes use during `work`: the sum of their totals,
-// and the time of the busiest event loop.
+// and for each kind of thread the time of the busiest.
 func measureCPU(pids []string, work func()) (used cpuTime) {
 	var before []cpuTime
 	for _, pid := range pids {
@@ -33,6 +33,7 @@ func measureCPU(pids []string, work func()) (used cpuTime) {
 		after := readCPUTime(pid)
 		used.total += after.total - before[at].total
 		used.eventLoop = max(used.eventLoop, after.eventLoop-before[at].eventLoop)
+		used.checkpoints = max(used.checkpoints, after.checkpoints-before[at].checkpoints)
 	}
 	return used
 }
@@ -44,6 +45,9 @@ func readCPUTime(pid string) cpuTime {
 		stat, err := os.ReadFile(path)
 		if err == nil && strings.Contains(string(stat), "(event-loop)") {
 			used.eventLoop += parseStat(string(stat))
+		}
+		if err == nil && strings.Contains(string(stat), "(checkpoints)") {
+			used.checkpoints += parseStat(string(stat))
 		}
 	}
 	return used

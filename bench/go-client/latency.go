@@ -46,8 +46,8 @@ func medianLatency(client *etcd.Client, kind string, duration time.Duration) tim
 	return percentile(timeRequests(ctx, send), 50)
 }
 
-func slowestPutDuringCompaction(client *etcd.Client) time.Duration {
-	revision := get(client, keyName(0)).Header.Revision
+func slowestPutDuringCompaction(client *etcd.Client, kept int) time.Duration {
+	revision := get(client, keyName(0)).Header.Revision - int64(kept)
 	ctx, cancel := context.WithTimeout(client.Ctx(), compactionWindow)
 	defer cancel()
 	go func() { must(client.Compact(ctx, revision)) }()

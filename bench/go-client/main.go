@@ -16,8 +16,11 @@
 //	    lists and watches with many clients (see fleet)
 //	latency KIND|keep-alive SECONDS
 //	    prints the median latency of one client, in ms (see scatteredRequest)
-//	compaction
-//	    compacts the history, and prints the latency of the slowest put meanwhile, in ms
+//	heartbeats NODES ROUNDS PIDS
+//	    updates the Leases of Kubernetes' nodes (see heartbeats)
+//	compaction KEPT
+//	    compacts all but the last KEPT revisions, and prints the latency of the slowest put
+//	    meanwhile, in ms
 //	stall KEYS
 //	    prints the latencies of the slowest puts beside large operations (see stall)
 //	snapshot
@@ -82,8 +85,10 @@ func run(endpoints []string, command string, arguments []string) {
 		fleet(all(), connectPool(endpoints, number(0)), number(1), pids(2))
 	case is("latency", 2):
 		fmt.Println(milliseconds(medianLatency(connect(endpoints[0]), arguments[0], seconds(1))))
-	case is("compaction", 0):
-		fmt.Println(milliseconds(slowestPutDuringCompaction(connect(endpoints[0]))))
+	case is("heartbeats", 3):
+		heartbeats(all(), number(0), number(1), pids(2))
+	case is("compaction", 1):
+		fmt.Println(milliseconds(slowestPutDuringCompaction(connect(endpoints[0]), number(0))))
 	case is("stall", 1):
 		stall(all(), connectPool(endpoints, len(endpoints)), number(0))
 	case is("snapshot", 0):
