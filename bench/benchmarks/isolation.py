@@ -14,6 +14,8 @@ takes more than 2 s, or if a load evades the write rate. With limits, the table 
 and the state have gained, divided by the three members, at each of which the rate is 1 MB/s. These
 figures include the quiet user's few writes.
 
+Under the three loads with 64,000 nested operations, which miss the target, the bound is 1,300 ms.
+
 `entries` is not a load: it measures the most expensive legal entries on an idle cluster.
 
 This benchmark runs only against Tenure.
