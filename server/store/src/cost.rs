@@ -90,11 +90,15 @@ impl Cost {
     /// The charge for the command, in bytes: the largest of its size in the log, the growth of the
     /// state, and the bytes that take as long to replicate as the command takes to apply.
     pub fn bytes(&self) -> u64 {
-        let Work { changed_keys, scanned_keys, compared_bytes, added_bytes } = self.work;
-        let apply_bytes = (self.operations + changed_keys) * OPERATION_BYTES
+        self.log_bytes.max(self.work.added_bytes).max(self.apply_bytes())
+    }
+
+    /// The work of applying the command, in bytes that take as long to replicate.
+    pub fn apply_bytes(&self) -> u64 {
+        let Work { changed_keys, scanned_keys, compared_bytes, .. } = self.work;
+        (self.operations + changed_keys) * OPERATION_BYTES
             + scanned_keys * SCANNED_KEY_BYTES
-            + compared_bytes / COMPARED_BYTES_PER_BYTE;
-        self.log_bytes.max(added_bytes).max(apply_bytes)
+            + compared_bytes / COMPARED_BYTES_PER_BYTE
     }
 
     /// The growth of the state, including its history, in bytes.

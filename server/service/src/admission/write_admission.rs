@@ -25,6 +25,9 @@ pub(super) const MAX_BYTES: usize = 15 << 19;
 /// The fixed number of bytes that admission control charges for each write, in addition to its
 /// cost.
 const WRITE_BYTES: usize = 1 << 10;
+/// The weight of apply in a permit. Several threads share the work for an entry's bytes, but all
+/// later writes and linearizable reads wait for the one thread that applies it.
+const APPLY_WEIGHT: u64 = 2;
 /// The amount by which the cost of a write may exceed its estimate without any consequence.
 pub(crate) const SMALL_BYTES: u64 = 4 << 10;
 /// Maximum time that a write waits for admission. It is then rejected, and is certainly not
@@ -49,7 +52,8 @@ pub(super) const POLICY: Policy = Policy {
 
 /// Returns the share of the capacity that a write takes while it is in flight.
 pub(crate) fn permit_bytes(cost: &Cost) -> usize {
-    WRITE_BYTES + cost.bytes().max(cost.margin_bytes()) as usize
+    let apply_bytes = APPLY_WEIGHT * cost.apply_bytes();
+    WRITE_BYTES + cost.bytes().max(apply_bytes).max(cost.margin_bytes()) as usize
 }
 
 /// The fair queue that admits the writes of all clients. Clones share the same queue.
