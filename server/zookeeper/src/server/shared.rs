@@ -26,6 +26,9 @@ use crate::wire::opcode;
 /// The number of effects (znode changes, results and so on) of one applied log entry above which
 /// their memory is freed on another thread. Freeing this many takes about a millisecond.
 const MANY_EFFECTS: usize = 4096;
+/// Maximum number of the runtime's passes that are left to other tasks after a long batch of updates.
+/// Without a limit, each batch could be longer than the last.
+const MAX_SKIPPED_PASSES: u128 = 16;
 /// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// The interval between checks for reads that wait for a stalled disk.
@@ -295,6 +298,7 @@ impl Server {
             // All pending updates are taken at once. If the watchers cause more work than this task
             // can do, they exceed their limit and are closed, and the task catches up.
             while updates.recv_many(&mut batch, usize::MAX).await > 0 {
+                let started = Instant::now();
                 let before = {
                     let mut state = self.lock();
                     let tree = batch.last().expect("there is one").tree.clone();
@@ -317,7 +321,11 @@ impl Server {
                     drop(before);
                     batch.clear();
                 }
-                tokio::task::yield_now().await;
+                // Like a tenant, this task gets a millisecond in each pass of the runtime. A request
+                // takes several passes, and would otherwise wait for a long batch in each of them.
+                for _ in 0..=started.elapsed().as_millis().min(MAX_SKIPPED_PASSES) {
+                    tokio::task::yield_now().await;
+                }
             }
         };
         tokio::select! {

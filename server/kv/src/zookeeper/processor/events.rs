@@ -44,7 +44,13 @@ impl<T> Processor<T> {
         }
         let share = MAX_EVENT_STEPS / self.connections.len().max(1);
         let mut too_costly = BTreeSet::new();
-        for (id, events) in self.watches.fire() {
+        let mut fired = self.watches.fire();
+        // The matches of each path are in order already, so this sort only merges them. It saves
+        // the lookups of a connection for each of its matches.
+        fired.sort_by_key(|&(id, _)| Reverse(id));
+        for matches in fired.chunk_by(|one, next| one.0 == next.0) {
+            let id = matches[0].0;
+            let events = matches.iter().fold(0, |all, (_, events)| all | events);
             let connection = self.connections.get_mut(&id).expect("a watch has a connection");
             if connection.is_closed {
                 self.release_watches(id);
@@ -54,8 +60,8 @@ impl<T> Processor<T> {
                 too_costly.insert(id);
                 continue;
             }
-            connection.event_steps += 1;
-            self.event_steps += 1;
+            connection.event_steps += matches.len();
+            self.event_steps += matches.len();
             self.events.assign(&mut connection.backlog, events);
             self.ready.insert(id);
         }
