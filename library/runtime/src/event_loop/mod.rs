@@ -276,6 +276,7 @@ impl<M: StateMachine> EventLoop<M> {
         while let Some(job) = self.replica.poll_job() {
             self.on_job(job);
         }
+        self.context.peers.flush();
         if let Some(checked) = &mut self.checked {
             invariants::check(&self.replica);
             invariants::check_step(checked, &self.replica);

@@ -190,7 +190,7 @@ impl Host {
         match &self.group {
             Some((_, shared)) => Ok(shared.pools.get(work).clone()),
             None if self.is_simulated() => Ok(Executor::default()),
-            None => Executor::start(name, 1),
+            None => Executor::start_single(name),
         }
     }
 

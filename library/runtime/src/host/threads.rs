@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::oneshot;
 
 /// The number of Raft groups that can run snapshot jobs at the same time, and also the number that
 /// can run slow commands. A thread for every group could leave the event loops too little CPU time.
@@ -19,10 +20,27 @@ const JOB_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1);
 #[derive(Clone, Default)]
 pub(crate) struct Executor(Option<Arc<Threads>>);
 
-struct Threads(Option<Runtime>);
+struct Threads {
+    handle: Handle,
+    /// The value whose drop ends the threads.
+    _owner: Box<dyn Send + Sync>,
+}
+
+/// A runtime that shuts down without waiting for its threads, so that a task can drop it.
+struct Detached(Option<Runtime>);
 
 impl Executor {
-    pub(super) fn start(name: &str, threads: usize) -> io::Result<Executor> {
+    /// Starts one thread. Its scheduler steals no work, and so takes less CPU time per wake-up.
+    pub(super) fn start_single(name: &str) -> io::Result<Executor> {
+        let runtime = Builder::new_current_thread().thread_name(name).enable_all().build()?;
+        let handle = runtime.handle().clone();
+        let runtime = Detached(Some(runtime));
+        let (stop, stopped) = oneshot::channel::<()>();
+        std::thread::Builder::new().name(name.into()).spawn(move || runtime.run_until(stopped))?;
+        Ok(Executor(Some(Arc::new(Threads { handle, _owner: Box::new(stop) }))))
+    }
+
+    fn start(name: &str, threads: usize) -> io::Result<Executor> {
         Executor::build(name, Builder::new_multi_thread().worker_threads(threads))
     }
 
@@ -35,18 +53,24 @@ impl Executor {
 
     fn build(name: &str, builder: &mut Builder) -> io::Result<Executor> {
         let runtime = builder.thread_name(name).enable_all().build()?;
-        Ok(Executor(Some(Arc::new(Threads(Some(runtime))))))
+        let handle = runtime.handle().clone();
+        Ok(Executor(Some(Arc::new(Threads { handle, _owner: Box::new(Detached(Some(runtime))) }))))
     }
 
     pub(crate) fn handle(&self) -> Handle {
-        self.0
-            .as_ref()
-            .and_then(|threads| threads.0.as_ref())
-            .map_or_else(Handle::current, |runtime| runtime.handle().clone())
+        self.0.as_ref().map_or_else(Handle::current, |threads| threads.handle.clone())
     }
 }
 
-impl Drop for Threads {
+impl Detached {
+    fn run_until(self, stopped: oneshot::Receiver<()>) {
+        if let Some(runtime) = &self.0 {
+            let _ = runtime.block_on(stopped);
+        }
+    }
+}
+
+impl Drop for Detached {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -79,7 +103,7 @@ impl Pools {
         let start = Executor::start;
         Ok(Pools([
             start("event-loop", 2)?,
-            start("peer-bulk", 1)?,
+            Executor::start_single("peer-bulk")?,
             start("log", 4)?,
             Executor::start_for_jobs("apply")?,
             Executor::start_for_jobs("background")?,

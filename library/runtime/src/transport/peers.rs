@@ -65,10 +65,10 @@ struct SenderHandle {
 }
 
 impl Peer {
-    fn sender(&self, lane: Lane) -> &SenderHandle {
+    fn sender(&mut self, lane: Lane) -> &mut SenderHandle {
         match lane {
-            Lane::Urgent => &self.urgent,
-            Lane::Bulk => &self.bulk,
+            Lane::Urgent => &mut self.urgent,
+            Lane::Bulk => &mut self.bulk,
         }
     }
 }
@@ -91,8 +91,8 @@ impl Peers {
         }
     }
 
-    /// Queues a message for the peer `to`. Returns the message if the peer is unknown or its queue
-    /// is full; Raft tolerates the loss.
+    /// Queues a message for the peer `to`, until [`Self::flush`]. Returns the message if the peer is
+    /// unknown or its queue is full; Raft tolerates the loss.
     pub(crate) fn send(
         &mut self,
         now: Time,
@@ -121,13 +121,24 @@ impl Peers {
         Some(refused)
     }
 
+    /// Begins to send the queued messages, the urgent ones first.
+    pub(crate) fn flush(&mut self) {
+        for lane in [Lane::Urgent, Lane::Bulk] {
+            for peer in self.known.values_mut() {
+                let SenderHandle { direct, relayed, .. } = peer.sender(lane);
+                direct.flush();
+                relayed.flush();
+            }
+        }
+    }
+
     pub(crate) fn connections(&self) -> &Connections {
         &self.transport.connections
     }
 
     /// Passes a reverse connection to its sender task, or else closes it.
-    pub(crate) fn on_offer(&self, offer: Offer) {
-        if let Some(peer) = self.known.get(&offer.connection.hello.from) {
+    pub(crate) fn on_offer(&mut self, offer: Offer) {
+        if let Some(peer) = self.known.get_mut(&offer.connection.hello.from) {
             let _ = peer.sender(offer.connection.lane).offers.try_send(offer);
         }
     }

@@ -8,19 +8,20 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tenure_net::Url;
 use tenure_net::tls::Stream;
-use tenure_peer::{Frame, FrameDecoder, Lane, decode_frame, encode_frame};
+use tenure_peer::{Frame, FrameDecoder, Lane, decode_frame, encode_keepalive};
 use tenure_raft::{Message, NodeId};
 use tenure_replica::PeerMessage;
-use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf, split};
+use tokio::io::{ReadHalf, split};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::connection::invalid;
 use super::dialer::Dialer;
 use super::handshake::{self, Established};
-use super::keepalive::{Keepalive, RECEIVER_INTERVAL, SENDER_INTERVAL, write_keepalive};
+use super::keepalive::{Keepalive, RECEIVER_INTERVAL, SENDER_INTERVAL};
 use super::member_list::{REMOVAL_GRACE_PERIOD, TransportContext};
 use super::mesh::Outlet;
+use super::output::{Output, SharedOutput};
 use super::queue::QueueReceiver;
 use crate::connections::{Offer, PeerConnection, Role};
 use crate::input::Input;
@@ -177,38 +178,42 @@ impl Sender {
         Established { stream, decoder, connection }: Established,
         offers: &mut mpsc::Receiver<Offer>,
     ) -> Option<io::Error> {
-        let (reader, mut writer) = split(stream);
+        let (reader, writer) = split(stream);
+        let output = Arc::new(SharedOutput::new(Output::new(writer, self.link.clone())));
+        self.messages.attach(&output);
         let sending = async {
             let mut messages = Vec::new();
-            let mut out = BytesMut::new();
+            let mut frames = BytesMut::new();
             let mut keepalive = Keepalive::new(&connection, SENDER_INTERVAL);
             let mut outlet = self.transport.mesh(self.lane).outlet(&connection);
-            loop {
+            let mut is_open = true;
+            while is_open {
                 tokio::select! {
                     biased;
-                    is_more = self.messages.take(&mut messages) => {
-                        if !is_more {
-                            return Ok(());
-                        }
+                    () = self.messages.ready() => {
                         // Without this, a steady flow of messages would starve the tunnels.
                         if let Some(outlet) = &mut outlet {
-                            outlet.take_ready(&mut out);
+                            outlet.take_ready(&mut frames);
                         }
-                        write_messages(&mut writer, &mut messages, &mut out, &self.link).await?;
                     }
-                    taken = take_relay_frames(&mut outlet, &mut out), if outlet.is_some() => {
+                    taken = take_relay_frames(&mut outlet, &mut frames), if outlet.is_some() => {
                         // A sender that was retired during its handshake has displaced this one.
                         // Its queue is closed, so it never gets here itself.
                         if taken.is_none() {
                             outlet = self.transport.mesh(self.lane).outlet(&connection);
                         }
-                        write_messages(&mut writer, &mut messages, &mut out, &self.link).await?;
                     }
-                    () = keepalive.due() => write_keepalive(&mut writer).await?,
+                    () = keepalive.due() => encode_keepalive(&mut frames),
                     // If this connection is dead, the peer repeats its offer until that shows.
                     Some(_) = offers.recv() => {}
                 }
+                let mut output = output.lock().await;
+                output.append(&mut frames);
+                is_open = self.messages.take(&mut messages);
+                messages.drain(..).for_each(|message| output.encode(&message));
+                output.write().await?;
             }
+            Ok(())
         };
         let reading = read_keepalives(reader, decoder, &connection);
         tokio::pin!(reading);
@@ -222,7 +227,7 @@ impl Sender {
             // Let the peer close first. A keepalive that reached a closed socket would reset the
             // connection, and discard the messages that are not yet delivered.
             let closing = async {
-                writer.shutdown().await?;
+                output.lock().await.shutdown().await?;
                 reading.await
             };
             let _ = timeout(REMOVAL_GRACE_PERIOD, closing).await;
@@ -238,8 +243,9 @@ impl Sender {
         loop {
             tokio::select! {
                 output = &mut future => return Some(output),
-                is_more = self.messages.take(&mut messages) => {
-                    if !is_more || !self.report_not_sent(&mut messages).await {
+                () = self.messages.ready() => {
+                    let is_open = self.messages.take(&mut messages);
+                    if !is_open || !self.report_not_sent(&mut messages).await {
                         return None;
                     }
                 }
@@ -288,33 +294,6 @@ fn needs_report(message: &PeerMessage) -> bool {
 
 async fn take_relay_frames(outlet: &mut Option<Outlet>, out: &mut BytesMut) -> Option<()> {
     outlet.as_mut()?.take(out).await
-}
-
-/// Writes the frames that are in `out` already, and then `messages`.
-async fn write_messages(
-    stream: &mut WriteHalf<Stream>,
-    messages: &mut Vec<PeerMessage>,
-    out: &mut BytesMut,
-    link: &Link,
-) -> io::Result<()> {
-    /// The maximum capacity that the write buffer keeps. A buffer that has grown beyond it in a
-    /// burst is freed.
-    const MAX_KEPT_BYTES: usize = 1 << 20;
-    let relay_bytes = out.len();
-    for message in messages.drain(..) {
-        if let Err(error) = encode_frame(&message, out) {
-            tracing::error!(%error, "dropped an oversized peer message");
-        }
-    }
-    stream.write_all(out).await?;
-    // Without a flush, TLS may keep the last bytes in its buffer.
-    stream.flush().await?;
-    link.sent_bytes.inc_by((out.len() - relay_bytes) as u64);
-    out.clear();
-    if out.capacity() > MAX_KEPT_BYTES {
-        *out = BytesMut::new();
-    }
-    Ok(())
 }
 
 /// Reads the receiver's keepalives. Fails when they end, or if anything else arrives.

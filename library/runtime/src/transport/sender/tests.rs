@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_net::tls::{Tls, TlsProtocol, TlsSettings};
 use tenure_peer::{LinkState, Members, RelayFrame, VERSIONS};
+use tenure_raft::{Term, Time};
 use tenure_replica::LaneBounds;
 use tenure_replica::identity::History;
-use tokio::io::{DuplexStream, duplex};
+use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 use tokio::sync::Mutex;
 use tokio_util::either::Either;
 
@@ -90,4 +91,68 @@ async fn a_link_stays_in_the_mesh_if_a_retired_sender_connects_after_its_success
     drop(retired_queue);
     sleep(MOMENT).await;
     assert!(routes.borrow().is_direct(id(2)), "the retired sender has taken the link down");
+}
+
+/// Returns a message with a number, and about `bytes` more.
+fn numbered(number: u64, bytes: usize) -> PeerMessage {
+    PeerMessage::Forward(tenure_replica::Forward {
+        term: Term(1),
+        incarnation: 1,
+        oldest_attempt: number,
+        commands: vec![vec![0; bytes].into()],
+        is_urgent: false,
+    })
+}
+
+/// Returns the messages that have arrived at `remote`, without letting another task run.
+async fn receive(remote: &mut DuplexStream, decoder: &mut FrameDecoder) -> Vec<PeerMessage> {
+    decoder.accept_messages();
+    decoder.buffer().reserve(1 << 20);
+    tokio::select! {
+        biased;
+        count = remote.read_buf(decoder.buffer()) => assert!(count.unwrap() > 0),
+        () = std::future::ready(()) => {}
+    }
+    let frames = std::iter::from_fn(|| Some(decode_frame(decoder.next_frame().unwrap()?).unwrap()));
+    frames.filter_map(|it| if let Frame::Message(it) = it { Some(it) } else { None }).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_small_batch_is_written_without_the_sender_task() {
+    let (mut queue, mut remote) = spawn_sender(&transport());
+    let mut decoder = FrameDecoder::new();
+    sleep(MOMENT).await;
+    for (bytes, direct_messages) in [(100, 1), (10_000, 0)] {
+        assert_eq!(queue.push(Time(0), numbered(1, bytes)), None);
+        queue.flush();
+        assert_eq!(receive(&mut remote, &mut decoder).await.len(), direct_messages);
+    }
+    sleep(MOMENT).await;
+    assert_eq!(receive(&mut remote, &mut decoder).await, [numbered(1, 10_000)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_stay_in_order_and_complete_when_the_socket_fills_up() {
+    let (mut queue, mut remote) = spawn_sender(&transport());
+    let mut decoder = FrameDecoder::new();
+    let mut random = tenure_random::Random::new(1);
+    for _ in 0..40 {
+        sleep(MOMENT).await;
+        // The socket holds about 30 small messages, so a burst may end in a partial write.
+        let mut sent = Vec::new();
+        for number in 0..25 + random.below(15) {
+            sent.push(numbered(number, if random.below(40) == 0 { 20_000 } else { 2_100 }));
+            assert_eq!(queue.push(Time(0), sent[sent.len() - 1].clone()), None);
+            queue.flush();
+            if random.below(20) == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+        let mut received = Vec::new();
+        for _ in 0..5 {
+            received.extend(receive(&mut remote, &mut decoder).await);
+            sleep(MOMENT).await;
+        }
+        assert!(received == sent, "{} of {} messages", received.len(), sent.len());
+    }
 }
