@@ -4,7 +4,7 @@ use super::bases::Bases;
 use super::history::Released;
 use super::record::Record;
 use super::state::Keys;
-use crate::Rejection;
+use crate::{Rejection, Revision};
 
 impl Keys {
     /// Discards the versions of keys that no read at or above `revision` can see.
@@ -50,19 +50,33 @@ impl Keys {
     /// Returns the puts that were written before `revision` and superseded after it, and the sum of
     /// their hashes. Reads at `revision` still see these puts after a compaction.
     fn bases_at(&self, revision: i64) -> (Bases, u64) {
-        let links = self.history.linking_across(revision).filter_map(Record::previous);
-        let mut needed: Vec<_> = links.map(|previous| previous.revision).collect();
+        let mut needed: Vec<_> = self.history.links_across(revision).collect();
         needed.sort_unstable();
         let mut bases = Vec::with_capacity(needed.len());
         let mut hash = 0_u64;
+        let mut following: &[Record] = &[];
         for needed in needed {
+            // If all keys change in turn, as heartbeats do, the needed records are consecutive.
+            if following.first().is_none_or(|next| next.revision() != needed) {
+                following = self.find_with_following(needed).unwrap_or_default();
+            }
+            let record = following.split_off_first();
             // A tombstone is not needed, and an earlier compaction may have dropped it.
-            if let Some(put) = self.find(needed).filter(|record| !record.is_tombstone()) {
+            if let Some(put) = record.filter(|record| !record.is_tombstone()) {
                 hash = hash.wrapping_add(put.hash());
                 bases.push((needed, put.clone()));
             }
         }
         (Bases::from_sorted(bases), hash)
+    }
+
+    /// Returns the result of [`Self::find`], and possibly some of the records after it.
+    fn find_with_following(&self, revision: Revision) -> Option<&[Record]> {
+        if revision.main >= self.compact_revision {
+            self.history.rest_of_block(revision)
+        } else {
+            self.bases.get(&revision).map(std::slice::from_ref)
+        }
     }
 
     /// Returns what a compaction at `revision` releases.

@@ -52,12 +52,19 @@ impl History {
     }
 
     pub(crate) fn get(&self, revision: Revision) -> Option<&Record> {
+        self.rest_of_block(revision)?.first()
+    }
+
+    /// Returns the record at `revision` and the later ones in its block; `None` if there is no
+    /// record at that revision.
+    pub(super) fn rest_of_block(&self, revision: Revision) -> Option<&[Record]> {
         let segment = self.segments_from(revision).next()?;
         let (first, block) = match segment.blocks_from(revision).first() {
             Some(sealed) => (sealed.first, &sealed.block),
             None => (self.tail.records.first()?.revision(), &self.tail),
         };
-        if first <= revision { block.lookup(first, revision) } else { None }
+        let position = if first <= revision { block.position(first, revision) } else { None };
+        Some(&block.records[position?..])
     }
 
     /// The number of closed segments whose records are all below `start`.
@@ -109,13 +116,13 @@ impl History {
         self.iter_from(main).take_while(move |record| record.revision().main == main)
     }
 
-    /// Returns the MVCC records after the revision `main` whose previous changes are below it.
-    pub(super) fn linking_across(&self, main: i64) -> impl Iterator<Item = &Record> {
+    /// Returns the revisions below `main` to which the MVCC records after `main` link back.
+    pub(super) fn links_across(&self, main: i64) -> impl Iterator<Item = Revision> {
         self.blocks_where(start_of(main + 1), move |summary| summary.oldest_previous < main)
             .flat_map(move |(first, block)| block.linking_further_than(first - main))
-            .filter(move |record| {
-                record.previous_main().is_some_and(|it| it < main) && record.revision().main > main
-            })
+            .filter_map(Record::link)
+            .filter(move |&(own_main, previous)| previous.main < main && main < own_main)
+            .map(|(_, previous)| previous)
     }
 
     /// Returns the tombstones whose main revisions are in `mains`, in order.
@@ -254,9 +261,9 @@ mod tests {
                 selected.map(Record::revision).collect()
             };
             for main in steps.into_iter().map(|step| cut + step) {
-                let linking: Vec<_> = history.linking_across(main).map(Record::revision).collect();
-                let links = |it: &Record| it.previous_main().is_some_and(|it| it < main);
-                prop_assert_eq!(linking, select(&|it, at| at > main && links(it)));
+                let later = records.iter().filter(|it| it.revision().main > main);
+                let links = later.filter_map(Record::previous).map(|it| it.revision);
+                prop_assert!(history.links_across(main).eq(links.filter(|it| it.main < main)));
 
                 let mains = cut..main;
                 let found = history.tombstones(mains.clone()).map(Record::revision);

@@ -10,7 +10,8 @@ use crate::wire::put_varint;
 /// first, and the fields that are usually 0 last.
 #[derive(Clone, Copy)]
 pub(super) enum Number {
-    KeyBytes,
+    /// The length of the key; or that of the value, if the key is shared with other records.
+    Length,
     Main,
     Sub,
     /// The key's version with its lowest bit flipped: 0 for the first put, 1 for a tombstone.

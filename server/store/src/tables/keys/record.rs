@@ -2,7 +2,8 @@
 //!
 //! The map of present keys, the history and any number of snapshots share a record; only a
 //! compaction removes it. There are as many as changes, so a record is a single allocation: its
-//! numbers, the key, and the value or a reference to it.
+//! numbers, the key, and the value or a reference to it. If the value is in a file, the key would be
+//! half of that allocation, so the later versions of a key share one copy of it.
 
 use std::fmt;
 
@@ -24,12 +25,16 @@ pub(crate) struct Record(ThinArc<Head, u8>);
 ///
 /// The header is followed by one byte with the length of the record's [`Numbers`], these numbers,
 /// the key, and the value. If the length byte has the bit [`IS_STORED`], the value is replaced by
-/// its length and checksum.
-#[derive(Clone, Copy)]
+/// its length and checksum. A record with a shared key has only that checksum after its numbers.
+#[derive(Clone)]
 struct Head {
     /// The hash of the revision, the key and the change; see [`crate::StateHash`].
     hash: u64,
+    shared_key: Option<ThinArc<(), u8>>,
 }
+
+/// The minimum length of a shared key. A shorter key saves too little to justify the cache miss.
+const MIN_SHARED_KEY_BYTES: usize = 32;
 
 /// The bit of an MVCC record's first byte that says that the value is stored elsewhere, so that the
 /// record has only its length and checksum.
@@ -164,9 +169,12 @@ impl Record {
         let is_short = u32::try_from(key.len() + value.len()).is_ok();
         assert!(is_short, "no message is long enough for a pair of 4 GiB");
         let Revision { main, sub } = revision;
-        let head = Head { hash: hash(revision, key, change) };
+        let may_share = value.bytes().is_none() && key.len() >= MIN_SHARED_KEY_BYTES;
+        let shared_key = previous.filter(|_| may_share && version > 1).map(Self::key_to_share);
+        let is_shared = shared_key.is_some();
+        let head = Head { hash: hash(revision, key, change), shared_key };
         let mut numbers = Numbers::default();
-        numbers.set(Number::KeyBytes, key.len() as u64);
+        numbers.set(Number::Length, if is_shared { value.len() } else { key.len() } as u64);
         numbers.set(Number::Main, main as u64);
         numbers.set(Number::Sub, sub.into());
         numbers.set(Number::Version, version as u64 ^ 1);
@@ -178,11 +186,15 @@ impl Record {
             previous.link_from(&mut numbers);
         }
         let reference;
-        let (value, flag) = match value {
-            ValueView::Loaded(value) => (value, 0),
+        let (key, value, flag) = match value {
+            ValueView::Loaded(value) => (key, value, 0),
             ValueView::Stored { len, crc } => {
                 reference = [len.to_le_bytes(), crc.to_le_bytes()];
-                (reference.as_flattened(), IS_STORED)
+                if is_shared {
+                    (&[][..], &reference[1][..], IS_STORED)
+                } else {
+                    (key, reference.as_flattened(), IS_STORED)
+                }
             }
         };
         // `ThinArc` is built from one slice, so the bytes are assembled in a temporary buffer.
@@ -194,6 +206,12 @@ impl Record {
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
         Self(ThinArc::from_header_and_slice(head, &bytes))
+    }
+
+    /// Returns the copy of this record's key for the key's next version.
+    fn key_to_share(&self) -> ThinArc<(), u8> {
+        let copy = || ThinArc::from_header_and_slice((), self.key());
+        self.head().shared_key.clone().unwrap_or_else(copy)
     }
 
     fn head(&self) -> &Head {
@@ -234,12 +252,19 @@ impl Record {
 
     #[inline]
     pub(crate) fn key(&self) -> &[u8] {
-        &self.data()[..self.number(Number::KeyBytes) as usize]
+        match &self.head().shared_key {
+            Some(key) => &key.slice,
+            None => &self.data()[..self.number(Number::Length) as usize],
+        }
     }
 
     /// The value; empty for a tombstone.
     pub(crate) fn value(&self) -> ValueView<'_> {
-        let mut value = &self.data()[self.number(Number::KeyBytes) as usize..];
+        let length = self.number(Number::Length);
+        if self.head().shared_key.is_some() {
+            return ValueView::Stored { len: length as u32, crc: self.data().get_u32_le() };
+        }
+        let mut value = &self.data()[length as usize..];
         if self.is_stored() {
             ValueView::Stored { len: value.get_u32_le(), crc: value.get_u32_le() }
         } else {
@@ -255,12 +280,7 @@ impl Record {
     /// holds its value inline.
     #[inline]
     pub(crate) fn reference(&self) -> Option<ValueRef> {
-        let mut bytes = self.is_stored().then(|| &self.data()[self.key().len()..])?;
-        Some(ValueRef {
-            revision: self.revision(),
-            len: bytes.get_u32_le(),
-            crc: bytes.get_u32_le(),
-        })
+        self.is_stored().then(|| self.value().reference(self.revision()))
     }
 
     /// Returns the record's value for a response, without I/O: a value in a file is returned by
@@ -325,17 +345,25 @@ impl Record {
         Some((main - since_previous.checked_sub(1)?) as i64)
     }
 
+    /// The record's main revision, and the revision of the key's previous change, if one is known.
+    pub(super) fn link(&self) -> Option<(i64, Revision)> {
+        let [_, main, _, _, _, _, since_previous, .., sub] =
+            leading::<{ Number::PreviousSub as usize + 1 }>(self.parts().0);
+        let previous_main = (main - since_previous.checked_sub(1)?) as i64;
+        Some((main as i64, Revision { main: previous_main, sub: sub as u32 }))
+    }
+
     /// The size of the put that this record has superseded, as in [`Self::size_bytes`], and the
     /// size of that put's value. Both are zero if the previous change is a delete, or is unknown.
     pub(super) fn predecessor_bytes(&self) -> (u64, ValueBytes) {
-        let [key_bytes, .., previous_bytes] =
-            leading::<{ Number::PreviousBytes as usize + 1 }>(self.parts().0);
+        let previous_bytes = self.number(Number::PreviousBytes);
         let (data_bytes, is_stored, has_lease) = unpack_previous_bytes(previous_bytes);
         if data_bytes == 0 {
             return (0, ValueBytes::default());
         }
         let data_bytes = u64::from(data_bytes);
-        let value_bytes = ValueBytes::new((data_bytes - key_bytes) as usize, is_stored, has_lease);
+        let value_len = data_bytes as usize - self.key().len();
+        let value_bytes = ValueBytes::new(value_len, is_stored, has_lease);
         (data_bytes + RECORD_OVERHEAD_BYTES, value_bytes)
     }
 
@@ -430,9 +458,10 @@ impl Record {
     }
 
     /// The approximate size of the record in memory, not counting a value that is stored outside
-    /// the record.
+    /// the record. A shared key counts, because each record has its own copy after a restart.
     pub(crate) fn resident_bytes(&self) -> u64 {
-        self.data().len() as u64 + RECORD_OVERHEAD_BYTES
+        let value_bytes = self.value().bytes().map_or(2 * size_of::<u32>(), <[u8]>::len);
+        (self.key().len() + value_bytes) as u64 + RECORD_OVERHEAD_BYTES
     }
 
     /// The size of the MVCC record's key and value in a response, in bytes.
@@ -477,8 +506,11 @@ thread_local! {
 
 /// Prefetches the records into the CPU cache, so that their cache misses overlap.
 pub(super) fn read_ahead<'a>(records: impl IntoIterator<Item = &'a Record>) {
-    let ends =
-        |record: &Record| record.0.slice[0] ^ record.0.slice[record.0.slice.len().min(64) - 1];
+    let ends = |record: &Record| {
+        let bytes = &record.0.slice;
+        let of_key = record.head().shared_key.as_ref().map_or(0, |key| key.slice[0]);
+        bytes[0] ^ bytes[bytes.len().min(64) - 1] ^ of_key
+    };
     std::hint::black_box(records.into_iter().fold(0, |sum, record| sum ^ ends(record)));
 }
 
@@ -509,12 +541,12 @@ impl ValueBytes {
     }
 }
 
-/// An owner for `Bytes` that exposes a record's key and value, and keeps the record alive.
+/// An owner for `Bytes` that exposes a record's key and inline value, and keeps the record alive.
 struct Data(Record);
 
 impl AsRef<[u8]> for Data {
     fn as_ref(&self) -> &[u8] {
-        self.0.data()
+        if self.0.is_stored() { self.0.key() } else { self.0.data() }
     }
 }
 

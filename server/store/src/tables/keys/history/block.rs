@@ -70,8 +70,8 @@ impl Block {
         self.records.push(record);
     }
 
-    /// Returns the record at `revision`, given the revision of the `first` record.
-    pub(super) fn lookup(&self, first: Revision, revision: Revision) -> Option<&Record> {
+    /// Returns the position of the record at `revision`, given the revision of the `first` record.
+    pub(super) fn position(&self, first: Revision, revision: Revision) -> Option<usize> {
         let position = match (revision.main - first.main).min(BLOCK_RECORDS as i64) {
             0 => (revision.sub - first.sub) as usize,
             distance => {
@@ -81,9 +81,10 @@ impl Block {
             }
         };
         // The position is wrong only if the revisions have gaps.
-        self.records.get(position).filter(|record| record.revision() == revision).or_else(|| {
-            self.records.get(self.records.binary_search_by_key(&revision, Record::revision).ok()?)
-        })
+        if self.records.get(position).is_some_and(|record| record.revision() == revision) {
+            return Some(position);
+        }
+        self.records.binary_search_by_key(&revision, Record::revision).ok()
     }
 
     /// The number of records before `start`.

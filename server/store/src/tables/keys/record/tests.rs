@@ -19,7 +19,8 @@ fn a_record_whose_bytes_have_changed_is_not_intact() {
     for at in [1 + Number::Lease as usize, 2 + Number::Lease as usize] {
         let mut bytes = record.0.slice.to_vec();
         bytes[at] ^= 1;
-        assert!(!Record(ThinArc::from_header_and_slice(*record.head(), &bytes)).is_intact());
+        let damaged = Record(ThinArc::from_header_and_slice(record.head().clone(), &bytes));
+        assert!(!damaged.is_intact());
     }
 }
 
@@ -54,6 +55,7 @@ proptest! {
         [first, step, create_revision, version, lease, sub] in proptest::array::uniform6(number()),
         sign in -1..=1_i64,
         key_bytes in 1..300_usize,
+        stored in any::<Option<(u32, u32)>>(),
     ) {
         let key = vec![b'k'; key_bytes];
         let sub = sub as u32;
@@ -64,7 +66,10 @@ proptest! {
             create_revision,
             version: version + 1,
             lease: sign * lease,
-            value: ValueView::Loaded(b"v"),
+            value: stored.map_or(ValueView::Loaded(b"v"), |(len, crc)| ValueView::Stored {
+                len: len / 2,
+                crc,
+            }),
         };
         let mut restored = Record::unlinked(revision, &key, change);
         prop_assert_eq!(restored.previous(), None);
@@ -82,7 +87,7 @@ proptest! {
 #[test]
 fn first_put_is_compact_and_can_be_linked_to_a_previous_record() {
     let before = Record::new(Revision { main: 1, sub: u32::MAX }, b"key", Change::Delete, None);
-    for (lease, bytes) in [(0, 11), (7, 15)] {
+    for (lease, bytes) in [(0, 19), (7, 23)] {
         let change = Change::Put {
             create_revision: 2,
             version: 1,
@@ -95,4 +100,25 @@ fn first_put_is_compact_and_can_be_linked_to_a_previous_record() {
         record.follow(&before);
         assert_eq!((record.change(), record.previous()), (change, Some(before.as_previous())));
     }
+}
+
+#[test]
+fn later_versions_with_stored_values_share_a_long_key() {
+    let key = b"/registry/leases/kube-node-lease/node-0000001";
+    let value = ValueView::Stored { len: 500, crc: 7 };
+    let mut records: Vec<Record> = Vec::new();
+    for version in 1..=30 {
+        let revision = Revision { main: 100_000 * version, sub: 0 };
+        let change = Change::Put { create_revision: 100_000, version, lease: 0, value };
+        let record = Record::new(revision, key, change, records.last());
+        assert_eq!((record.key(), record.change()), (&key[..], change));
+        assert_eq!(record.key_value(&Values::default()).expect("it is a put").key, key[..]);
+        records.push(record);
+    }
+    let [first, second, .., last] = &records[..] else { unreachable!() };
+    assert!(std::ptr::eq(second.key(), last.key()));
+    assert_eq!(last.predecessor_bytes(), (first.size_bytes(), first.value_bytes()));
+    assert_eq!(last.resident_bytes(), first.resident_bytes());
+    let counters_bytes = 2 * size_of::<usize>();
+    assert!(counters_bytes + size_of::<Head>() + last.0.slice.len() <= 64);
 }
