@@ -9,11 +9,22 @@ pub(super) use self::zstd::{Compressor, decompress};
 /// Maximum size of a dictionary. Each open file keeps its dictionary in memory.
 pub(super) const DICTIONARY_BYTES: usize = 128 << 10;
 
+/// The encoding of literals: the bytes that match neither the dictionary nor earlier bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Literals {
+    Raw,
+    /// A Huffman code for each value. Building it takes several microseconds however short the
+    /// value is, which is three times as long as finding the matches in 500 bytes.
+    Huffman,
+}
+
 #[cfg(not(target_family = "wasm"))]
 mod zstd {
     use std::cell::RefCell;
 
-    use zstd_safe::{CCtx, CDict, DCtx};
+    use zstd_safe::{CCtx, CParameter, DCtx, Strategy};
+
+    use super::Literals;
 
     /// The zstd compression level. The hash table of level 1 is too small for the dictionary, and
     /// level 3 gains only another 1 %.
@@ -28,17 +39,21 @@ mod zstd {
     /// Compresses the values of one file.
     pub(crate) struct Compressor {
         context: CCtx<'static>,
-        dictionary: CDict<'static>,
         output: Vec<u8>,
     }
 
     impl Compressor {
-        pub(crate) fn new(dictionary: &[u8]) -> Option<Compressor> {
-            Some(Compressor {
-                context: CCtx::try_create()?,
-                dictionary: CDict::try_create(dictionary, LEVEL)?,
-                output: Vec::new(),
-            })
+        pub(crate) fn new(dictionary: &[u8], literals: Literals) -> Option<Compressor> {
+            let mut context = CCtx::try_create()?;
+            context.set_parameter(CParameter::CompressionLevel(LEVEL)).ok()?;
+            if literals == Literals::Raw {
+                // The switch for this is experimental. But the fast strategy has the same effect
+                // with any target length, and a length of 1 skips no input.
+                context.set_parameter(CParameter::Strategy(Strategy::ZSTD_fast)).ok()?;
+                context.set_parameter(CParameter::TargetLength(1)).ok()?;
+            }
+            context.load_dictionary(dictionary).ok()?;
+            Some(Compressor { context, output: Vec::new() })
         }
 
         /// Returns the compressed value, or the value itself if compression does not make it
@@ -46,7 +61,7 @@ mod zstd {
         pub(crate) fn compress<'a>(&'a mut self, value: &'a [u8]) -> &'a [u8] {
             self.output.clear();
             self.output.reserve(value.len());
-            let len = self.context.compress_using_cdict(&mut self.output, value, &self.dictionary);
+            let len = self.context.compress2(&mut self.output, value);
             if len.is_ok_and(|len| len < value.len()) { &self.output } else { value }
         }
     }
@@ -71,7 +86,7 @@ pub(super) enum Compressor {}
 
 #[cfg(target_family = "wasm")]
 impl Compressor {
-    pub(super) fn new(_: &[u8]) -> Option<Compressor> {
+    pub(super) fn new(_: &[u8], _: Literals) -> Option<Compressor> {
         None
     }
 

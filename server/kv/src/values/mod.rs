@@ -1,6 +1,6 @@
 //! Stores large values in files that are part of the checkpoints (ADR 39).
 //!
-//! Reading order: `file`, `table` and `compression` (the format of one file), `file_set` (the files
+//! Reading order: `file`, `table`, `compression` and `writer` (one file), `file_set` (the files
 //! of a checkpoint), `storage` (when files are written, merged and removed), `repair`, `salvage`,
 //! `cache`.
 
@@ -12,6 +12,7 @@ mod repair;
 mod salvage;
 mod storage;
 mod table;
+mod writer;
 
 pub use self::cache::ValueCache;
 pub(crate) use self::repair::{repair, request, serve};

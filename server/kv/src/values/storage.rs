@@ -15,8 +15,9 @@ use tenure_store::{
     ValueRef,
 };
 
-use super::file::{self, File};
+use super::file::File;
 use super::file_set::{FileSet, LostFile, OpenFile};
+use super::writer;
 
 /// Sets how often value files are garbage collected: the store is scanned for live values once
 /// compactions have dropped 1/`SCAN_FRACTION` of its size.
@@ -322,7 +323,7 @@ impl Storage {
         }
         values.sort_unstable();
         values.dedup();
-        let unreadable = self.write(store, &values, files)?;
+        let unreadable = self.write(store, &values, &rewritten, files)?;
         let set = Arc::make_mut(&mut self.files);
         let stuck: BTreeSet<_> =
             unreadable.iter().filter_map(|value| Some(set.find(value.revision)?.0)).collect();
@@ -425,15 +426,19 @@ impl Storage {
     }
 
     /// Writes `values`, which must be in ascending order, to new files. Returns the values that
-    /// could not be read.
+    /// could not be read. `rewritten` has the indexes of the files that they replace.
     ///
     /// During a restore from a backup, an unreadable value is an error instead.
     fn write(
         &self,
         store: &Store,
         mut values: &[ValueRef],
+        rewritten: &[usize],
         files: &mut dyn SnapshotFiles,
     ) -> io::Result<BTreeSet<ValueRef>> {
+        let open = &self.files.open;
+        let replaced = rewritten.iter().rev().map(|&at| &open[at]);
+        let earlier: Vec<&File> = replaced.chain(open.first()).map(|it| &*it.file).collect();
         let mut unreadable = BTreeMap::new();
         while !values.is_empty() {
             let mut bytes = 0;
@@ -455,7 +460,7 @@ impl Storage {
             let cursor = Cursor::from(some[some.len() - 1].revision.main).into();
             let mut count = 0;
             let id = files.create(cursor, &mut |out| {
-                file::write(out, some, self.options.compress, &mut get)
+                writer::write(out, some, self.options.compress, &earlier, &mut get)
                     .map(|written| count = written)
             })?;
             if count == 0 {
