@@ -30,11 +30,12 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use crate::convert::{ReadValue, key_value, permission, to_status};
 use crate::version::STORAGE_VERSION;
 
-/// The size of the chunks in which the file is sent, as in etcd.
-const CHUNK_BYTES: usize = 32 << 10;
-/// The capacity of the queue to the connection. Chunks are produced eight at a time, and these
-/// should share one wake-up.
-const QUEUED_CHUNKS: usize = 16;
+/// The size of the chunks in which the file is sent. Each has some overhead, and ends with a short
+/// frame of HTTP/2. So they are larger than etcd's 32 KiB, but far below gRPC's limit of 4 MiB.
+const CHUNK_BYTES: usize = 128 << 10;
+/// The capacity of the queue to the connection. Chunks are produced two at a time, and these should
+/// share one wake-up.
+const QUEUED_CHUNKS: usize = 5;
 
 /// The name of the bucket that holds the quotas and write rates, keyed by consecutive numbers.
 pub(crate) const QUOTAS_BUCKET: &str = "tenureQuotas";
