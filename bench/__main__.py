@@ -20,7 +20,7 @@ def parse_arguments():
     for found in pkgutil.iter_modules(benchmarks.__path__):
         module = importlib.import_module(f"{benchmarks.__name__}.{found.name}")
         command = commands.add_parser(
-            found.name,
+            found.name.replace("_", "-"),
             help=module.__doc__.partition("\n")[0],
             description=module.__doc__,
             formatter_class=HelpFormatter,

@@ -1,4 +1,4 @@
-"""The charts of the benchmarks: the ratios in README.md, and the growth of the request shapes."""
+"""The charts of the benchmarks: ratios, the growth of request shapes, and a steady state."""
 
 import math
 from typing import NamedTuple
@@ -70,3 +70,27 @@ def draw_growth(times, path):
     figure.suptitle("CPU time in ms, at N/4 and N")
     figure.legend(lines, ["Tenure", "its peer"], loc="outside upper right", ncols=2)
     figure.savefig(path)
+
+
+def draw_steady_state(samples, path):
+    """Draws latency and memory over time. `samples[system]` is a list of figures by name."""
+    theme = THEMES["light"]
+    colors = {"Tenure": theme.tenure, "etcd": theme.etcd}
+    plots = [
+        ("latency of a write, ms", "log", {"slowest": ":", "p99": "-", "median": "--"}),
+        ("memory of a member, MiB", "linear", {"resident": "-", "anonymous": "--"}),
+    ]
+    with matplotlib.rc_context({"svg.hashsalt": "tenure", "svg.fonttype": "none"}):
+        figure = Figure(figsize=(8.4, 6), layout="constrained")
+        for axes, (label, scale, lines) in zip(figure.subplots(2, sharex=True), plots, strict=True):
+            for system, rows in samples.items():
+                minutes = [row["seconds"] / 60 for row in rows]
+                for name, dashes in lines.items():
+                    style = {"color": colors[system], "linewidth": 1, "label": f"{system}, {name}"}
+                    axes.plot(minutes, [row[name] for row in rows], dashes, **style)
+            axes.set(ylabel=label, yscale=scale)
+            axes.grid(axis="y", color=theme.grid)
+            axes.spines[["top", "right"]].set_visible(False)
+            axes.legend(loc="center left", bbox_to_anchor=(1, 0.5), frameon=False)
+        axes.set(xlabel="minutes", ylim=(0, None))
+        figure.savefig(path, metadata={"Date": None})

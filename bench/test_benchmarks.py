@@ -36,11 +36,18 @@ CASES = [
     case("headline", f"headline {SHORT}", BOTH),
     case("history", "history --rounds=1", ["Tenure"], "--nodes=1000 --revisions=10000"),
     case("kubernetes", "kubernetes --rounds=1 --seconds=3", [*BOTH, "ratio"]),
+    case(
+        "large-cluster",
+        "large-cluster --only=Tenure --rate=500 --seconds=15 --compaction-seconds=5",
+        ["Tenure"],
+        "--nodes=1000 --pods=1000",
+    ),
     case("replicated", f"replicated {SHORT}", ["proposals /s", "p50, µs", "p99, µs"]),
     case("scale", "scale --rounds=1 --without-etcd", ["Tenure"], "--keys=50000 --clients=100"),
     case("shapes", "shapes --rounds=1", ["CPU, ms", "peer"], "--only='^(progress|zk-deep)$'"),
     case("storage-random", "storage random --keys=20000", BOTH),
     case("tenants", "tenants --rounds=1", ["quota and rate", "quota alone", "etcd"]),
+    case("writes", "writes --rounds=1", ["Tenure"], "--seconds=2 --nodes=1000"),
     case(
         "zookeeper",
         "zookeeper --rounds=1",

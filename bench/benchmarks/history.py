@@ -1,4 +1,4 @@
-"""The cost of a long history: CPU time per write, memory, and the pause of its compaction.
+"""The cost of a long history: its memory, and the pause of its compaction.
 
 etcd's Go client sends the heartbeats of Kubernetes' nodes to one member, as fast as it can. Then it
 compacts all but the last two heartbeats of each node, while another client puts. A round of three
@@ -8,16 +8,10 @@ million revisions takes three minutes.
 from functools import partial
 
 from bench.generators import stock
-from bench.rounds import MIB, add_rounds, parse_figures, positive, run_rounds
+from bench.rounds import MIB, add_rounds, positive, run_rounds
 from bench.servers import OTHER_BUILD, add_other_build, new_cluster
 
 KEPT_HEARTBEATS = 2
-WRITE_FIGURES = [
-    "writes /s",
-    "CPU time per write, µs",
-    "of which the event loop's thread",
-    "of which the checkpoints' thread",
-]
 
 
 def add_arguments(parser):
@@ -39,8 +33,7 @@ def measure(options, sandbox, system):
     flag = "--quota-backend-bytes=-1"
     cluster = new_cluster(sandbox, system, 1, flag, other_build=options.other_build).start()
     heartbeats = options.revisions // options.nodes + KEPT_HEARTBEATS
-    text = stock(cluster, "heartbeats", options.nodes, heartbeats, cluster.pids)
-    yield from parse_figures(text, WRITE_FIGURES).items()
+    stock(cluster, "heartbeats", options.nodes, heartbeats, 0, cluster.pids)
     yield "anonymous memory, MiB", cluster.members[0].process.memory_bytes("RssAnon") / MIB
     kept = KEPT_HEARTBEATS * options.nodes
     yield "longest put during the compaction, ms", float(stock(cluster, "compaction", kept))

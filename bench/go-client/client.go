@@ -106,6 +106,18 @@ func putIf(kv etcd.KV, key, value, operator string, revision int64) int64 {
 	return response.Header.Revision
 }
 
+// startWatchers makes each client watch all generated keys, until the program ends.
+func startWatchers(clients pool, options ...etcd.OpOption) {
+	for _, client := range clients {
+		watch := client.Watch(client.Ctx(), "/registry/", append(options, etcd.WithPrefix())...)
+		go func() {
+			for {
+				nextEvents(watch)
+			}
+		}()
+	}
+}
+
 // nextEvents waits for the next response of a watch, and returns its events.
 func nextEvents(watch etcd.WatchChan) []*etcd.Event {
 	select {

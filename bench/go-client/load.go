@@ -113,14 +113,7 @@ func (load closedLoop) request(kv etcd.KV, index int, revision *int64) {
 
 // startKubernetesReaders starts the watches and the lists, which run until the program ends.
 func startKubernetesReaders(clients pool) {
-	for _, client := range clients[:kubernetesWatches] {
-		watch := client.Watch(client.Ctx(), prefix, etcd.WithPrefix(), etcd.WithPrevKV())
-		go func() {
-			for {
-				nextEvents(watch)
-			}
-		}()
-	}
+	startWatchers(clients[:kubernetesWatches], etcd.WithPrevKV())
 	go func() {
 		for {
 			list(clients[kubernetesWatches], pagePause)

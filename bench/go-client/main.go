@@ -8,6 +8,8 @@
 //	load KIND CLIENTS VALUE_BYTES SECONDS PIDS
 //	    runs a closed loop (see closedLoop), and prints ops/s and, in µs, p50, p99, and the total
 //	    and the event loop's CPU time per op
+//	paced RATE SECONDS PIDS
+//	    puts at a fixed rate, and prints p50, p99 and the CPU time per put, in µs
 //	gets KEYS SECONDS PIDS
 //	    reads random keys, and prints the CPU time per get, in µs
 //	bursts KIND CLIENTS COUNT
@@ -16,8 +18,10 @@
 //	    lists and watches with many clients (see fleet)
 //	latency KIND|keep-alive SECONDS
 //	    prints the median latency of one client, in ms (see scatteredRequest)
-//	heartbeats NODES ROUNDS PIDS
+//	heartbeats NODES ROUNDS WATCHERS PIDS
 //	    updates the Leases of Kubernetes' nodes (see heartbeats)
+//	large-cluster NODES PODS RATE SECONDS COMPACTION_SECONDS PIDS
+//	    creates nodes and pods, and updates them at a fixed rate (see largeCluster.run)
 //	compaction KEPT
 //	    compacts all but the last KEPT revisions, and prints the latency of the slowest put
 //	    meanwhile, in ms
@@ -77,6 +81,8 @@ func run(endpoints []string, command string, arguments []string) {
 	case is("load", 5):
 		load := closedLoop{kind: arguments[0], clients: number(1), valueBytes: number(2)}
 		load.run(all(), seconds(3), pids(4))
+	case is("paced", 3):
+		pacedPuts(all()[:singleClientConnections], number(0), seconds(1), pids(2))
 	case is("gets", 3):
 		randomGets(all(), number(0), seconds(1), pids(2))
 	case is("bursts", 3):
@@ -85,8 +91,12 @@ func run(endpoints []string, command string, arguments []string) {
 		fleet(all(), connectPool(endpoints, number(0)), number(1), pids(2))
 	case is("latency", 2):
 		fmt.Println(milliseconds(medianLatency(connect(endpoints[0]), arguments[0], seconds(1))))
-	case is("heartbeats", 3):
-		heartbeats(all(), number(0), number(1), pids(2))
+	case is("heartbeats", 4):
+		clients := all()
+		startWatchers(clients[:number(2)])
+		heartbeats(clients, number(0), number(1), pids(3))
+	case is("large-cluster", 6):
+		newLargeCluster(all(), number(0), number(1)).run(number(2), seconds(3), seconds(4), pids(5))
 	case is("compaction", 1):
 		fmt.Println(milliseconds(slowestPutDuringCompaction(connect(endpoints[0]), number(0))))
 	case is("stall", 1):
