@@ -1,7 +1,8 @@
 """Rolling upgrades and rollbacks under load. Needs Go, for the stock etcdctl.
 
 No acknowledged write may be lost, the members must agree after each step, and the continuous backup
-must have no gap. DEBUG_BINARY names an existing debug build.
+must have no gap. DEBUG_BINARY names an existing debug build, and BASELINE_BINARY an existing build
+of the last release.
 """
 
 import contextlib
@@ -38,7 +39,7 @@ def test_upgrade_to_the_next_release(sandbox):
 
 def test_upgrade_from_the_last_release(sandbox):
     """This build replaces the last release, one member at a time."""
-    old = [release_build(sandbox, BASELINE)]
+    old = [baseline_build(sandbox)]
     new = [programs.tenure()]
     minor_releases = minor_version(new) - minor_version(old)
     assert minor_releases in (0, 1), "the baseline must be of this or the previous minor release"
@@ -167,9 +168,11 @@ def debug_build():
     return programs.TARGET / "debug/tenure"
 
 
-def release_build(sandbox, commit):
+def baseline_build(sandbox):
+    if path := os.environ.get("BASELINE_BINARY"):
+        return Path(path).absolute()
     archive = sandbox.path / "source.tar"
-    run("git", "archive", "--prefix=source/", f"--output={archive}", commit)
+    run("git", "archive", "--prefix=source/", f"--output={archive}", BASELINE)
     # With the commit's timestamps, Cargo could take the build of another commit for current.
     run("tar", "--extract", "--touch", f"--file={archive}", cwd=sandbox.path)
     target = programs.TARGET / "earlier"
