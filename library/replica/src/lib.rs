@@ -70,6 +70,7 @@ pub use placement::types::{
     TransferReason,
 };
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
+pub use proposal::encoded::EncodedWrite;
 pub use recovery::{RecoveredStorage, RecoveryError, Start, Started, prepare_log, recover, start};
 pub use replica::{Halt, Lag, Replica, ReplicaStatus, invariants};
 pub use request::{ChangeApplied, ChangeFailure, Failure, Reply, RequestId};

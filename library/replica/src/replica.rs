@@ -89,6 +89,7 @@ use crate::membership::changes::MemberChange;
 use crate::membership::requests::ChangeTask;
 use crate::message::BackupProgress;
 use crate::proposal::command::Conditions;
+use crate::proposal::encoded::EncodedWrite;
 use crate::request::{Failure, Reply, RequestId};
 use crate::state::{Slot, State};
 use crate::{Impediment, MemberInfo, MemberRecord, Options};
@@ -200,9 +201,14 @@ impl<M: StateMachine> Replica<M> {
         command: &M::Command,
         conditions: Conditions,
     ) -> RequestId {
+        self.propose_encoded(now, EncodedWrite::new::<M>(command, conditions))
+    }
+
+    /// Proposes a command like [`Self::propose_if`]. `write` must have been encoded for `M`.
+    pub fn propose_encoded(&mut self, now: Time, write: EncodedWrite) -> RequestId {
         self.shared.observe(now);
         let rules = self.proposal_rules();
-        self.requests.propose(&mut self.shared, self.slot.cluster(), rules, command, conditions)
+        self.requests.propose(&mut self.shared, self.slot.cluster(), rules, write)
     }
 
     /// Removes and returns the details of why this member rejected a write with

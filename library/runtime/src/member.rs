@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tenure_net::Url;
 use tenure_raft::{Index, Learner, NodeId, Term};
 use tenure_replica::{
-    ChangeFailure, Conditions, Failure, FileId, Identity, MemberChange, Notice, Replica,
-    ReplicaStatus, StateMachine,
+    ChangeFailure, Conditions, EncodedWrite, Failure, FileId, Identity, MemberChange, Notice,
+    Replica, ReplicaStatus, StateMachine,
 };
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
@@ -86,8 +86,7 @@ impl<M: StateMachine> Member<M> {
     /// The [`ProposeError`] says whether the command may have been applied. Without a quorum, the
     /// proposal fails after the [request timeout](crate::Options::request_timeout()).
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
-        self.request(|reply| Request::Propose(command, Proposer { reply, guard: None }, None))
-            .await?
+        self.propose_if(command, Conditions::default()).await
     }
 
     /// Like [`Self::propose`], for a command that may have passed admission control. `admitted` is
@@ -101,8 +100,9 @@ impl<M: StateMachine> Member<M> {
     ) -> Result<M::Output, Failure> {
         let (guard, waited) = admitted.unzip();
         let waited_us = waited.map(|it| u32::try_from(it.as_micros()).unwrap_or(u32::MAX));
+        let write = Self::encode(command, Conditions::default());
         let outcome = self
-            .request(|reply| Request::Propose(command, Proposer { reply, guard }, waited_us))
+            .request(|reply| Request::Propose(write, Proposer { reply, guard }, waited_us))
             .await?;
         outcome.map_err(|error| error.failure())
     }
@@ -112,7 +112,15 @@ impl<M: StateMachine> Member<M> {
         command: M::Command,
         conditions: Conditions,
     ) -> Result<M::Output, ProposeError> {
-        self.request(|reply| Request::ProposeIf(command, Box::new(conditions), reply)).await?
+        let write = Self::encode(command, conditions);
+        self.request(|reply| Request::Propose(write, Proposer { reply, guard: None }, None)).await?
+    }
+
+    /// Encodes a command on the caller's thread, and frees it before the caller waits.
+    fn encode(command: M::Command, conditions: Conditions) -> EncodedWrite {
+        let write = EncodedWrite::new::<M>(&command, conditions);
+        drop(command);
+        write
     }
 
     /// Proposes a command that postpones timers of the state machine, such as lease expiries,

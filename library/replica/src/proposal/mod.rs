@@ -2,5 +2,6 @@
 //! writes.
 
 pub(crate) mod command;
+pub(crate) mod encoded;
 pub(crate) mod forward_dedup;
 pub(crate) mod pending;

@@ -30,7 +30,8 @@ use crate::message::{
     ForwardRefused,
 };
 use crate::pending_reads::PendingReads;
-use crate::proposal::command::{Conditions, ProposalId};
+use crate::proposal::command::ProposalId;
+use crate::proposal::encoded::EncodedWrite;
 use crate::proposal::pending::WriteTimes;
 use crate::request::{Failure, Reply, RequestId};
 use crate::state::Slot;
@@ -128,11 +129,10 @@ impl Requests {
         shared: &mut Shared<M>,
         cluster: &ClusterState,
         rules: ProposalRules,
-        command: &M::Command,
-        conditions: Conditions,
+        write: EncodedWrite,
     ) -> RequestId {
         let request = self.next_request();
-        let taken = self.writes.take_write(shared, cluster, rules, request, command, conditions);
+        let taken = self.writes.take_write(shared, cluster, rules, request, write);
         if let Err(failure) = taken {
             shared.reply(request, Reply::Write(Err(failure)));
         }

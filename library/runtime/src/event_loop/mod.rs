@@ -208,15 +208,11 @@ impl<M: StateMachine> EventLoop<M> {
 
     fn on_request(&mut self, now: Time, request: Request<M>) {
         match request {
-            Request::Propose(command, proposer, waited) => {
+            Request::Propose(write, proposer, waited) => {
                 if let Some(waited_us) = waited {
                     self.replica.on_admitted(waited_us.into());
                 }
-                self.proposals.insert(self.replica.propose(now, &command), proposer);
-            }
-            Request::ProposeIf(command, conditions, reply) => {
-                let request = self.replica.propose_if(now, &command, *conditions);
-                self.proposals.insert(request, Proposer { reply, guard: None });
+                self.proposals.insert(self.replica.propose_encoded(now, write), proposer);
             }
             Request::Read(query) => drop(self.reads.insert(self.replica.read(now), query)),
             Request::ExtendTimers(command, query) => {

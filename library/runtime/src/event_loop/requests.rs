@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use tenure_raft::{NodeId, TransferError};
 use tenure_replica::{
-    BackupProgress, ChangeApplied, ChangeFailure, Conditions, Failure, Impediment, MemberChange,
+    BackupProgress, ChangeApplied, ChangeFailure, EncodedWrite, Failure, Impediment, MemberChange,
     Replica, StateMachine,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -27,8 +27,7 @@ const MAX_BATCHES: usize = 8;
 /// from peers and disks.
 pub(crate) enum Request<M: StateMachine> {
     /// A proposal, and the microseconds for which it has waited if it has passed admission control.
-    Propose(M::Command, Proposer<M::Output>, Option<u32>),
-    ProposeIf(M::Command, Box<Conditions>, oneshot::Sender<Result<M::Output, ProposeError>>),
+    Propose(EncodedWrite, Proposer<M::Output>, Option<u32>),
     /// A linearizable read. The query runs after a ReadIndex round.
     Read(Box<dyn Query<M>>),
     /// A command that postpones timers of the state machine, such as a lease renewal, without

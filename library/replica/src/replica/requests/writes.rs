@@ -16,7 +16,8 @@ use crate::message::{
     Forward, ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
     PeerMessage,
 };
-use crate::proposal::command::{self, Body, Conditions, ProposalId};
+use crate::proposal::command::{self, Body, ProposalId};
+use crate::proposal::encoded::EncodedWrite;
 use crate::proposal::pending::{Attempt, PendingProposals, WriteTimes};
 use crate::replica::proposal_rules::ProposalRules;
 use crate::replica::shared::Shared;
@@ -81,7 +82,7 @@ impl Writes {
 
     // ---- Admitting writes -----------------------------------------------------------------------
 
-    /// Admits and encodes a client's write, and adds it to the pending writes. After an error the
+    /// Admits a client's write, and adds it to the pending writes. After an error the
     /// write is certainly not executed.
     pub(super) fn take_write<M: StateMachine>(
         &mut self,
@@ -89,31 +90,25 @@ impl Writes {
         cluster: &ClusterState,
         rules: ProposalRules,
         request: RequestId,
-        command: &M::Command,
-        conditions: Conditions,
+        mut write: EncodedWrite,
     ) -> Result<(), Failure> {
-        if conditions.term.is_some_and(|term| term != shared.node.current_term()) {
+        if write.term.is_some_and(|term| term != shared.node.current_term()) {
             return Err(Failure::LeaderChanged);
         }
-        let replacement = if M::needs_space(command) && rules.lacks_space {
-            let is_allowed =
-                |command: &M::Command| command::level_of::<M>(command) <= rules.allowed_level;
-            Some(M::without_space(command).filter(is_allowed).ok_or(Failure::NoSpace)?)
-        } else {
-            None
-        };
-        let command = replacement.as_ref().unwrap_or(command);
+        if write.needs_space && rules.lacks_space {
+            let is_allowed = |write: &EncodedWrite| write.level <= rules.allowed_level;
+            write = write.without_space::<M>().filter(is_allowed).ok_or(Failure::NoSpace)?;
+        }
         if self.pending.len() >= shared.options.max_requests
             || self.pending.bytes() >= MAX_WAITING_BYTES
         {
             return Err(Failure::TooManyRequests);
         }
-        let is_urgent = M::is_urgent(command);
-        let fits_any_level = !rules.has_schema && command::level_of::<M>(command).0 == 1;
-        let command = command::try_encode::<M>(shared.own_proposal(), command, conditions)
-            .map_err(|reason| {
-                self.explain(&shared.options, request, Failure::Undecodable, reason)
-            })?;
+        let EncodedWrite { payload, level, is_urgent, .. } = write;
+        let fits_any_level = !rules.has_schema && level.0 == 1;
+        let command = payload.map_err(|reason| {
+            self.explain(&shared.options, request, Failure::Undecodable, reason)
+        })?;
         if command.len() > shared.options.raft.max_command_bytes {
             return Err(Failure::TooLarge);
         }

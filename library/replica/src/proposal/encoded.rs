@@ -1,0 +1,52 @@
+//! A client's write in its encoding for the log, which any thread can produce.
+
+use bytes::Bytes;
+use tenure_raft::{NodeId, Term};
+
+use super::command::{self, Body, Conditions, ProposalId};
+use crate::FeatureLevel;
+use crate::machine::StateMachine;
+
+/// An encoded command, for [`Replica::propose_encoded`](crate::Replica::propose_encoded).
+///
+/// Encoding a command and verifying the result take longer than the rest of a proposal. A caller
+/// does both on its own thread, because more cores cannot relieve the replica's thread.
+#[derive(Clone, Debug)]
+pub struct EncodedWrite {
+    /// The payload of the entry, or the reason why the command cannot be encoded.
+    pub(crate) payload: Result<Bytes, String>,
+    /// The term that the command's entry must have, if any.
+    pub(crate) term: Option<Term>,
+    pub(crate) level: FeatureLevel,
+    pub(crate) needs_space: bool,
+    pub(crate) is_urgent: bool,
+}
+
+impl EncodedWrite {
+    /// Encodes a command that is to be executed only if `conditions` hold. If that fails, so does
+    /// its proposal, with [`Failure::Undecodable`](crate::Failure::Undecodable).
+    pub fn new<M: StateMachine>(command: &M::Command, conditions: Conditions) -> EncodedWrite {
+        // The real id is filled in each time that the write is submitted to a leader.
+        let member = NodeId::new(1).expect("it is not zero");
+        let id = ProposalId { member, incarnation: 0, attempt: 0 };
+        EncodedWrite {
+            payload: command::try_encode::<M>(id, command, conditions),
+            term: conditions.term,
+            level: command::level_of::<M>(command),
+            needs_space: M::needs_space(command),
+            is_urgent: M::is_urgent(command),
+        }
+    }
+
+    /// Returns the write that takes the place of this one on a full disk, if there is one.
+    pub(crate) fn without_space<M: StateMachine>(&self) -> Option<EncodedWrite> {
+        let payload = self.payload.as_ref().ok()?;
+        let (_, conditions) = command::decode_header(payload, FeatureLevel::MAX).ok()?;
+        match command::decode::<M>(payload, FeatureLevel::MAX).ok()? {
+            (_, Body::Machine(command)) => {
+                Some(EncodedWrite::new::<M>(&M::without_space(&command)?, conditions))
+            }
+            (_, Body::Cluster(_)) => unreachable!("a client's write is for the state machine"),
+        }
+    }
+}
