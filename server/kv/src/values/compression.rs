@@ -22,7 +22,7 @@ pub(super) enum Literals {
 mod zstd {
     use std::cell::RefCell;
 
-    use zstd_safe::{CCtx, CParameter, DCtx, Strategy};
+    use zstd_safe::{CCtx, CDict, CParameter, DCtx, Strategy};
 
     use super::Literals;
 
@@ -39,21 +39,26 @@ mod zstd {
     /// Compresses the values of one file.
     pub(crate) struct Compressor {
         context: CCtx<'static>,
+        /// The dictionary, if zstd chooses the parameters by the length of each value. With raw
+        /// literals, the context has the parameters and the dictionary instead.
+        dictionary: Option<CDict<'static>>,
         output: Vec<u8>,
     }
 
     impl Compressor {
         pub(crate) fn new(dictionary: &[u8], literals: Literals) -> Option<Compressor> {
             let mut context = CCtx::try_create()?;
-            context.set_parameter(CParameter::CompressionLevel(LEVEL)).ok()?;
-            if literals == Literals::Raw {
-                // The switch for this is experimental. But the fast strategy has the same effect
-                // with any target length, and a length of 1 skips no input.
-                context.set_parameter(CParameter::Strategy(Strategy::ZSTD_fast)).ok()?;
-                context.set_parameter(CParameter::TargetLength(1)).ok()?;
+            if literals == Literals::Huffman {
+                let dictionary = Some(CDict::try_create(dictionary, LEVEL)?);
+                return Some(Compressor { context, dictionary, output: Vec::new() });
             }
+            // The switch for raw literals is experimental. But the fast strategy has the same effect
+            // with any target length, and a length of 1 skips no input.
+            context.set_parameter(CParameter::CompressionLevel(LEVEL)).ok()?;
+            context.set_parameter(CParameter::Strategy(Strategy::ZSTD_fast)).ok()?;
+            context.set_parameter(CParameter::TargetLength(1)).ok()?;
             context.load_dictionary(dictionary).ok()?;
-            Some(Compressor { context, output: Vec::new() })
+            Some(Compressor { context, dictionary: None, output: Vec::new() })
         }
 
         /// Returns the compressed value, or the value itself if compression does not make it
@@ -61,8 +66,12 @@ mod zstd {
         pub(crate) fn compress<'a>(&'a mut self, value: &'a [u8]) -> &'a [u8] {
             self.output.clear();
             self.output.reserve(value.len());
-            let len = self.context.compress2(&mut self.output, value);
-            if len.is_ok_and(|len| len < value.len()) { &self.output } else { value }
+            let Compressor { context, dictionary, output } = self;
+            let len = match dictionary {
+                Some(dictionary) => context.compress_using_cdict(output, value, dictionary),
+                None => context.compress2(output, value),
+            };
+            if len.is_ok_and(|len| len < value.len()) { output } else { value }
         }
     }
 

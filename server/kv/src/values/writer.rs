@@ -19,6 +19,8 @@ const MAX_SAMPLES: usize = 128;
 const SAMPLE_BYTES: usize = 16 << 10;
 /// Number of values that are compressed as a trial, to decide whether to compress a file.
 const PROBES: usize = 16;
+/// Maximum number of bytes of each such value. A probe is compressed up to four times.
+const PROBE_BYTES: usize = 32 << 10;
 /// Minimum number of bytes that a Huffman code must save per value to be worth its CPU time.
 const MIN_HUFFMAN_SAVING_BYTES: usize = 64;
 
@@ -75,6 +77,7 @@ fn compressor_for(
     let total_bytes: usize = values.iter().map(|value| value.len as usize).sum();
     let probes: Vec<Bytes> = (0..PROBES.min(values.len()))
         .filter_map(|number| get(values[(spread(number, values) + 1).min(values.len() - 1)]))
+        .map(|value| value.slice(value.len().saturating_sub(PROBE_BYTES)..))
         .collect();
     let mut dictionary = sample(values, DICTIONARY_BYTES.min(total_bytes / 64), get);
     let (mut compressor, mut compressed_bytes) = probe(&dictionary, &probes)?;
