@@ -12,7 +12,7 @@ use super::Processor;
 /// Backpressure cannot delay events. Above this limit, the connection with the longest backlog is
 /// closed instead.
 const MAX_EVENT_BYTES: usize = 64 << 20;
-/// Limit on the work for the unsent events of all connections: about 150 ms. A step is the match of
+/// Limit on the work for the unsent events of all connections: about 30 ms. A step is the match of
 /// one watch with the events of one block. Above it, a connection with more than an equal share is
 /// closed. Memory alone is no bound, because all of a connection's matches in a block share it.
 const MAX_EVENT_STEPS: usize = 2 << 20;

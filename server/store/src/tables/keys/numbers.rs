@@ -1,8 +1,8 @@
 //! The compact in-memory encoding of an MVCC record's integer fields.
 //!
 //! Each field is a varint, and trailing zeros are omitted. Together the fields take about 18 bytes
-//! instead of 72, and four for the first put of a key (ADR 26). These bytes never leave the memory
-//! of the process.
+//! instead of 72, and four for the first put of a key. These bytes never leave the memory of the
+//! process.
 
 use crate::wire::put_varint;
 
