@@ -11,7 +11,17 @@ from tests.harness.processes import ROOT, output, run
 HERE = ROOT / "tests/upstream"
 RESULTS = programs.TARGET / "upstream"
 ETCD_TESTS = "go.etcd.io/etcd/tests/v3"
-KUBERNETES_PACKAGES = ["cacher", "etcd3", "etcd3/preflight", "storagebackend/factory"]
+# Kubernetes 1.38 needs a newer Go than the other programs. Go downloads it.
+KUBERNETES_GO = "go1.27.3"
+KUBERNETES_PACKAGES = [
+    "registry/generic/registry",
+    "storage/cacher",
+    "storage/cacher/consistency",
+    "storage/cacher/delegator",
+    "storage/etcd3",
+    "storage/etcd3/preflight",
+    "storage/storagebackend/factory",
+]
 
 
 @dataclasses.dataclass
@@ -40,8 +50,8 @@ def build_kubernetes(sandbox):
     packages = []
     for name in KUBERNETES_PACKAGES:
         binary = sandbox.path / name.replace("/", "-")
-        go(module, "test", "-c", "-o", binary, f"k8s.io/apiserver/pkg/storage/{name}")
-        packages.append(Package("kubernetes", [binary], source / "pkg/storage" / name, env))
+        go(module, "test", "-c", "-o", binary, f"k8s.io/apiserver/pkg/{name}")
+        packages.append(Package("kubernetes", [binary], source / "pkg" / name, env))
     return packages
 
 
@@ -110,4 +120,5 @@ def replace(path, old, new):
 
 
 def go(directory, *arguments):
-    return output("go", *arguments, cwd=directory)
+    env = {"GOTOOLCHAIN": KUBERNETES_GO} if directory == HERE / "kubernetes" else {}
+    return output("go", *arguments, cwd=directory, env=env)

@@ -13,7 +13,7 @@ from tests.upstream.suites import HERE, RESULTS, Package, build
 
 # The minimum number of passed tests in each suite, as the top-level README.md states. Without it, a
 # test that begins to skip itself would go unnoticed.
-MIN_PASSED = {"common": 82, "e2e": 179, "kubernetes": 116, "robustness": 1}
+MIN_PASSED = {"common": 82, "e2e": 179, "kubernetes": 172, "robustness": 1}
 # The tests that --quick selects. The robustness suite has no short ones.
 QUICK = {
     "common": ["TestKVPut"],
