@@ -91,8 +91,8 @@ impl Peers {
         }
     }
 
-    /// Queues a message for the peer `to`, until [`Self::flush`]. Returns the message if the peer is
-    /// unknown or its queue is full; Raft tolerates the loss.
+    /// Queues a message for the peer `to`, until [`Self::flush`]. Returns the message if the peer
+    /// is unknown or its queue is full; Raft tolerates the loss.
     pub(crate) fn send(
         &mut self,
         now: Time,

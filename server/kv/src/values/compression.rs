@@ -52,8 +52,8 @@ mod zstd {
                 let dictionary = Some(CDict::try_create(dictionary, LEVEL)?);
                 return Some(Compressor { context, dictionary, output: Vec::new() });
             }
-            // The switch for raw literals is experimental. But the fast strategy has the same effect
-            // with any target length, and a length of 1 skips no input.
+            // The switch for raw literals is experimental. But the fast strategy has the same
+            // effect with any target length, and a length of 1 skips no input.
             context.set_parameter(CParameter::CompressionLevel(LEVEL)).ok()?;
             context.set_parameter(CParameter::Strategy(Strategy::ZSTD_fast)).ok()?;
             context.set_parameter(CParameter::TargetLength(1)).ok()?;

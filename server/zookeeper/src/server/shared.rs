@@ -26,8 +26,8 @@ use crate::wire::opcode;
 /// The number of effects (znode changes, results and so on) of one applied log entry above which
 /// their memory is freed on another thread. Freeing this many takes about a millisecond.
 const MANY_EFFECTS: usize = 4096;
-/// Maximum number of the runtime's passes that are left to other tasks after a long batch of updates.
-/// Without a limit, each batch could be longer than the last.
+/// Maximum number of the runtime's passes that are left to other tasks after a long batch of
+/// updates. Without a limit, each batch could be longer than the last.
 const MAX_SKIPPED_PASSES: u128 = 16;
 /// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
@@ -321,8 +321,8 @@ impl Server {
                     drop(before);
                     batch.clear();
                 }
-                // Like a tenant, this task gets a millisecond in each pass of the runtime. A request
-                // takes several passes, and would otherwise wait for a long batch in each of them.
+                // Like a tenant, this task gets a millisecond in each pass of the runtime. A
+                // request takes several passes, and would otherwise wait for a long batch in each.
                 for _ in 0..=started.elapsed().as_millis().min(MAX_SKIPPED_PASSES) {
                     tokio::task::yield_now().await;
                 }

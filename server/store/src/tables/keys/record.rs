@@ -2,8 +2,8 @@
 //!
 //! The map of present keys, the history and any number of snapshots share a record; only a
 //! compaction removes it. There are as many as changes, so a record is a single allocation: its
-//! numbers, the key, and the value or a reference to it. If the value is in a file, the key would be
-//! half of that allocation, so the later versions of a key share one copy of it.
+//! numbers, the key, and the value or a reference to it. If the value is in a file, the key would
+//! be half of that allocation, so the later versions of a key share one copy of it.
 
 use std::fmt;
 
