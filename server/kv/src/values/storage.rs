@@ -120,6 +120,9 @@ pub(crate) struct Storage {
     /// The value of `dropped_bytes` when the store was last scanned to find the values that it
     /// still needs; `None` forces a scan.
     scanned_at: Option<u64>,
+    /// The id of the newest file at the last scan. The dictionaries of files up to that one may
+    /// have samples of dead values, which new files must not keep on disk.
+    newest_scanned_file: Option<FileId>,
     repaired: u64,
     /// The number of values that had been repaired (`repaired`) at the time of the last checkpoint.
     saved_repairs: u64,
@@ -397,6 +400,7 @@ impl Storage {
         store.values_mut().retain_unsaved(|value| unsaved.contains(value));
         self.damaged = damaged;
         self.scanned_at = Some(self.dropped_bytes);
+        self.newest_scanned_file = self.files.open.first().map(|it| it.file.id);
         missing
     }
 
@@ -438,7 +442,11 @@ impl Storage {
     ) -> io::Result<BTreeSet<ValueRef>> {
         let open = &self.files.open;
         let replaced = rewritten.iter().rev().map(|&at| &open[at]);
-        let earlier: Vec<&File> = replaced.chain(open.first()).map(|it| &*it.file).collect();
+        let earlier: Vec<&File> = replaced
+            .chain(open.first())
+            .map(|it| &*it.file)
+            .filter(|file| Some(file.id) > self.newest_scanned_file)
+            .collect();
         let mut unreadable = BTreeMap::new();
         while !values.is_empty() {
             let mut bytes = 0;

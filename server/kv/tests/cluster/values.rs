@@ -12,10 +12,15 @@ fn put_in_file(cluster: &mut Cluster, key: &str, value: &str) {
     let request = cluster.put(leader, key, value);
     cluster.await_reply(leader, request);
     cluster.assert_equal_states();
+    save_values(cluster);
+}
+
+/// Makes every member take a checkpoint that moves its values to files.
+fn save_values(cluster: &mut Cluster) {
     for number in cluster.running() {
         cluster.replica_mut(number).request_checkpoint();
     }
-    cluster.run_until("the value is saved", |cluster| {
+    cluster.run_until("the values are saved", |cluster| {
         cluster.replicas().all(|replica| replica.value_status().unsaved_bytes == 0)
     });
 }
@@ -105,4 +110,35 @@ fn files_grow_so_that_their_number_stays_within_its_limit() {
         assert!(files <= values.max_files, "{files} files for {number} values");
     }
     assert!((0..200).all(|number| cluster.get(1, &number.to_string()) == Some(value(number))));
+}
+
+#[test]
+fn a_compacted_value_does_not_live_on_in_the_dictionaries_of_later_files() {
+    const SECRET: &str = "correct horse battery staple";
+    let mut cluster = Cluster::with_machine(1, Options::default(), Kv::default());
+    let leader = cluster.await_leader();
+    let mut random = fastrand::Rng::with_seed(1);
+    let common: String = (0..1000).map(|_| random.alphanumeric()).collect();
+    for round in 0..2 {
+        let old_names = cluster.disks(leader).checkpoints.names();
+        for key in 0..200 {
+            // A dictionary always begins with the first value of its file.
+            let own = if (round, key) == (0, 0) { SECRET } else { "public" };
+            let noise: String = (0..100).map(|_| random.alphanumeric()).collect();
+            let request = cluster.put(leader, &key.to_string(), &format!("{common}{own}{noise}"));
+            cluster.await_reply(leader, request);
+        }
+        let revision = cluster.replica(leader).store().revision();
+        let request = cluster.write(leader, &Command::compact(revision));
+        cluster.await_reply(leader, request);
+        save_values(&mut cluster);
+
+        let disk = &cluster.disks(leader).checkpoints;
+        let new_names = disk.names().into_iter().filter(|name| !old_names.contains(name));
+        let contents: Vec<_> = new_names.filter_map(|name| disk.content(&name)).collect();
+        let contents = contents.concat();
+        assert!(contents.len() > 20_000, "the values are in new files");
+        let has_secret = contents.windows(SECRET.len()).any(|window| window == SECRET.as_bytes());
+        assert_eq!(has_secret, round == 0);
+    }
 }
