@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
 use crate::eventually;
 
 const CREATE: i32 = 1;
-const EXISTS: i32 = 3;
+pub(crate) const EXISTS: i32 = 3;
 pub(crate) const GET_DATA: i32 = 4;
 pub(crate) const SET_DATA: i32 = 5;
 const SET_ACL: i32 = 7;

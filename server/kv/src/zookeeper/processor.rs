@@ -26,6 +26,8 @@ const READ_AHEAD: usize = 128;
 /// The total size at which no more of a connection's requests are added to one log entry. The last
 /// request may take the total beyond this size.
 const MAX_BATCH_BYTES: usize = 256 << 10;
+/// The maximum number of responses for which a connection's output has room in advance.
+const MAX_RESERVED_RESPONSES: usize = 1024;
 /// The size of the watch events after which `Processor::take_output` leaves the rest for later.
 const MAX_TAKEN_EVENT_BYTES: usize = 64 << 10;
 /// The size that an event counts as there if an ACL denies it.
@@ -314,6 +316,10 @@ impl<T> Processor<T> {
         while connection.can_serve()
             && (connection.synced_reads > 0 || is_local(&connection.queue[0]))
         {
+            if !has_served {
+                // Growing step by step would copy most responses of a pipeline.
+                connection.output.reserve(connection.queue.len().min(MAX_RESERVED_RESPONSES));
+            }
             let identities = connection.queue[0].identities.clone();
             let is_finished = connection.serve_read(
                 id,
@@ -399,6 +405,17 @@ impl<T> Processor<T> {
     /// The responses of connection `id` that were not taken yet.
     pub fn untaken_output(&mut self, id: u64) -> impl Iterator<Item = &mut Output<T>> {
         self.connections.get_mut(&id).into_iter().flat_map(|it| &mut it.output).map(|(_, it)| it)
+    }
+
+    /// The tags of connection `id` whose responses were not taken yet, newest first.
+    pub fn newest_tags(&mut self, id: u64) -> impl Iterator<Item = &mut T> {
+        self.connections.get_mut(&id).into_iter().flat_map(|connection| {
+            let served = connection.output.iter_mut().filter_map(|(_, output)| match output {
+                Output::Response { tag, .. } => Some(tag),
+                Output::Connected(_) | Output::Event { .. } => None,
+            });
+            served.chain(connection.queue.iter_mut().map(|pending| &mut pending.tag)).rev()
+        })
     }
 
     /// The tags of the requests in the latest command of connection `id` that have no response yet.

@@ -45,7 +45,7 @@ struct Queue {
 #[derive(Debug)]
 pub struct AuditLog {
     member: String,
-    includes_reads: bool,
+    pub(super) includes_reads: bool,
     queue: Mutex<Queue>,
     not_empty: Condvar,
     /// The number of lost lines. The writer adds those that it cannot write.

@@ -68,6 +68,11 @@ impl RequestLog {
         RequestLog { threshold, ..RequestLog::default() }
     }
 
+    /// Whether the log level is `debug`, at which every request has a line.
+    pub(super) fn logs_all_requests() -> bool {
+        tracing::enabled!(Level::DEBUG)
+    }
+
     /// Writes at most one line for a request.
     pub(super) fn write(&self, record: &Record, ended: Instant) {
         let warn = |throttle, burst, message| self.warn(throttle, burst, record, ended, message);
@@ -89,7 +94,7 @@ impl RequestLog {
                     && warn(&self.slow, BURST, "request stats")
             }
         };
-        if !is_logged && tracing::enabled!(Level::DEBUG) {
+        if !is_logged && RequestLog::logs_all_requests() {
             log_record!(Level::DEBUG, record, ended, None::<u64>, "request stats");
         }
     }

@@ -7,6 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use tenure_kv::{Ending, Owner};
 use tenure_runtime::Host;
 use tokio::time::{Duration, Instant};
@@ -89,6 +90,29 @@ impl Recorder {
         let mut record = Box::new(Record::new(origin, call, class, began));
         record.lists_writes = self.options.audit.is_some();
         Recording { record: Some(record), recorder: Some(self.clone()) }
+    }
+
+    /// Whether only the table of load would use the record of a successful read that has not
+    /// waited. [`Recorder::count_reads`] can then take the place of such records.
+    pub fn only_counts_reads(&self) -> bool {
+        let RecordOptions { audit, tracer } = &self.options;
+        tracer.is_none()
+            && audit.as_ref().is_none_or(|audit| !audit.includes_reads)
+            && !RequestLog::logs_all_requests()
+    }
+
+    /// Counts reads that have no record, each with its key.
+    pub fn count_reads(
+        &self,
+        origin: &Origin,
+        now: Instant,
+        reads: impl Iterator<Item = (Bytes, Load)>,
+    ) {
+        let mut recent = self.load();
+        let table = recent.at(now);
+        for (key, load) in reads {
+            table.add(origin, &key, &load);
+        }
     }
 
     /// Counts bytes that are sent outside a single response, such as watch events.

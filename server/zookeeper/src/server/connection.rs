@@ -1,6 +1,7 @@
 //! Serves one client connection: reads requests, writes responses and events, and keeps at most one
 //! proposal in flight.
 
+mod input;
 mod output;
 
 use std::collections::VecDeque;
@@ -10,19 +11,19 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use tenure_kv::zookeeper::{Output, Request, Usage};
+use bytes::BytesMut;
+use tenure_kv::zookeeper::{Output, Usage};
 use tenure_net::socket::RemoteAddr;
 use tenure_net::tls::Stream;
 use tenure_service::Error;
-use tenure_service::activity::Recording;
 use tenure_service::admission::connections::{Accepted, FIRST_BYTES_TIMEOUT};
 use tenure_service::admission::memory_budget::{Client, Reservation};
-use tenure_store::znodes::{Connect, Identity, Password, Write};
+use tenure_store::znodes::{Connect, Password};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use self::input::{Arrival, next_frame};
 use super::address_limit::AddressPermit;
 use super::admin;
 use super::proposal::propose;
@@ -30,8 +31,7 @@ use super::records::{Context, Records};
 use super::shared::{Peer, Server, time_ms};
 use super::statistics::Summary;
 use crate::auth::Auth;
-use crate::wire::opcode;
-use crate::wire::request::{self, Handshake};
+use crate::wire::request::Handshake;
 use crate::wire::response::Encoder;
 
 /// Maximum size of a handshake frame.
@@ -134,29 +134,6 @@ async fn greet(
     }
 }
 
-/// Removes and returns the first frame in `input`, if it is complete. Fails if the frame's length
-/// exceeds `max_bytes`.
-fn next_frame(input: &mut BytesMut, max_bytes: usize) -> io::Result<Option<Bytes>> {
-    let Some(length) = input.first_chunk().map(|length| u32::from_be_bytes(*length) as usize)
-    else {
-        return Ok(None);
-    };
-    if length > max_bytes {
-        return Err(io::Error::other(format!(
-            "a frame of {length} bytes exceeds the limit of {max_bytes}"
-        )));
-    }
-    Ok((input.len() >= 4 + length).then(|| {
-        input.advance(4);
-        let frame = input.split_to(length).freeze();
-        // Replace the buffer, or the connection would keep the memory of its largest request.
-        if length > MAX_QUEUED_BYTES {
-            *input = BytesMut::from(&input[..]);
-        }
-        frame
-    }))
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Open,
@@ -164,14 +141,6 @@ enum Stage {
     Draining,
     /// The connection only sends its remaining output, until this deadline.
     Closed(Instant),
-}
-
-/// A request that was just decoded.
-struct Arrival {
-    decoded: request::Decoded,
-    recording: Option<Recording>,
-    /// The client's identities, if the request has changed them.
-    identities: Option<Arc<[Identity]>>,
 }
 
 struct Connection {
@@ -368,78 +337,12 @@ impl Connection {
         self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
     }
 
-    /// Returns the size limit for the next frame. It is doubled for import requests, because an
-    /// imported znode may be as large as a request and comes with its metadata.
-    fn max_frame_bytes(&self) -> usize {
-        let may_import = self.input.get(8..12).is_none_or(|it| *it == opcode::IMPORT.to_be_bytes());
-        self.server.options.max_request_bytes * if self.is_importing && may_import { 2 } else { 1 }
-    }
-
-    /// Decodes the complete frames in the input. Stops early, and pauses the connection, once its
-    /// queued requests reach `MAX_QUEUED_BYTES`.
-    ///
-    /// An authentication request takes effect here, so that it applies to the frames after it.
-    fn decode(&mut self, now: Instant) -> Vec<Arrival> {
-        let mut requests = Vec::new();
-        let mut queued_bytes = if self.input.is_empty() {
-            0
-        } else {
-            self.server.lock().processor.usage(self.id).request_bytes
-        };
-        while self.stage == Stage::Open {
-            self.is_paused = queued_bytes >= MAX_QUEUED_BYTES;
-            if self.is_paused {
-                break;
-            }
-            let max_bytes = self.max_frame_bytes();
-            let frame = match next_frame(&mut self.input, max_bytes) {
-                Ok(None) => break,
-                Ok(frame) => frame,
-                Err(error) => {
-                    if let Some(times) =
-                        self.server.lock().refusals.record_from(self.remote, "too large")
-                    {
-                        let address = self.remote;
-                        tracing::warn!(
-                            %address,
-                            %error,
-                            times,
-                            "closed a ZooKeeper connection (see --zookeeper-max-request-bytes)"
-                        );
-                    }
-                    None
-                }
-            };
-            let identities = self.auth.identities().len();
-            let frame_bytes = frame.as_ref().map_or(0, Bytes::len);
-            let reserve = |bytes| self.memory.take(bytes).is_ok();
-            let Some(decoded) =
-                frame.and_then(|frame| request::decode(&frame, &mut self.auth, &reserve))
-            else {
-                self.stage = Stage::Draining;
-                break;
-            };
-            queued_bytes += decoded.bytes;
-            match decoded.request {
-                Request::Write(Write::Import(_)) => self.is_importing = true,
-                Request::Write(Write::Close) => self.stage = Stage::Draining,
-                _ if decoded.tag.is_last => self.stage = Stage::Draining,
-                _ => {}
-            }
-            let login = self.auth.take_login();
-            let recording = self.records.begin_request(&decoded, frame_bytes, login, now);
-            let identities =
-                Some(self.auth.identities()).filter(|it| it.len() != identities).cloned();
-            requests.push(Arrival { decoded, recording, identities });
-        }
-        requests
-    }
-
     /// Passes newly received requests to the member's request processor, collects the responses and
     /// watch events that are ready, and starts the connection's next Raft proposal. Returns the
     /// connection's resource usage.
     fn exchange(&mut self) -> Usage {
         let now = Instant::now();
+        let origin = self.records.origin.clone();
         let requests = self.decode(now);
         let id = self.id;
         let metrics = &self.server.service.metrics().zookeeper;
@@ -447,11 +350,11 @@ impl Connection {
         let time_ms = time_ms(&self.server.service);
         metrics.requests.inc_by(requests.len() as u64);
         let mut state = self.server.lock();
-        for Arrival { decoded, recording, identities } in requests {
+        for Arrival { decoded, recording, deferred, identities } in requests {
             if let Some(identities) = identities {
                 state.processor.set_identities(id, identities);
             }
-            let context = Context { tag: decoded.tag, arrived: now, recording };
+            let context = Context { tag: decoded.tag, arrived: now, recording, deferred };
             state.processor.push(id, context, decoded.request, decoded.bytes);
         }
         let rate = self.server.service.write_rate(&self.records.origin);
@@ -461,6 +364,9 @@ impl Connection {
         let command = state.processor.poll(id, self.server.time_at(now), time_ms);
         let is_sent = self.outputs.is_empty() && self.unfinished.is_none() && self.out.is_empty();
         let taken = if is_sent { state.processor.take_output(id) } else { Vec::new() };
+        for context in state.processor.newest_tags(id).take(received) {
+            self.records.begin_deferred(context, &origin);
+        }
         state.count(id, received, &taken, now, time_ms);
         state.statistics.response_bytes.append(std::mem::take(&mut self.response_bytes));
         if let Some((_, bytes)) = command {
@@ -476,7 +382,8 @@ impl Connection {
         drop(state);
         let payer = rate.map(|(name, _)| (name.to_owned(), self.auth.secret_of(name)));
         if is_sent {
-            self.record_results();
+            self.count_immediate_reads(&origin);
+            self.record_results(&origin);
         }
         if let Some((command, _)) = command {
             self.records.on_proposed(now);

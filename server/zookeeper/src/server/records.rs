@@ -1,4 +1,8 @@
 //! Makes the [records](tenure_service::activity) of one connection's requests.
+//!
+//! A record would add 40 % to the cost of a pipelined getData or exists. So their records are
+//! deferred. If such a read succeeds in the same step in which it has arrived, it is only counted
+//! for `tenure top`. Otherwise its record begins at the end of that step.
 
 use std::sync::Arc;
 
@@ -7,7 +11,7 @@ use tenure_kv::Owner;
 use tenure_kv::zookeeper::{Processor, Read, Request, Response};
 use tenure_service::Service;
 use tenure_service::activity::{
-    Class, KeyWrite, Origin, Protocol, Record, Recording, Verdict, time_between,
+    Class, KeyWrite, Load, Origin, Protocol, Record, Recording, Verdict, time_between,
 };
 use tenure_service::admission::memory_budget::{self, Client};
 use tenure_store::znodes::{Code, Op, Refusal, Session, Write};
@@ -20,8 +24,32 @@ use crate::wire::request::{Decoded, Tag};
 pub(super) struct Context {
     pub(super) tag: Tag,
     pub(super) arrived: Instant,
-    /// The request's record; `None` for a ping.
+    /// The request's record; `None` for a ping, and for a read whose record is deferred.
     pub(super) recording: Option<Recording>,
+    pub(super) deferred: Option<DeferredRead>,
+}
+
+/// The facts about a read from which its record can begin later.
+pub(super) struct DeferredRead {
+    path: Bytes,
+    frame_bytes: u32,
+}
+
+impl DeferredRead {
+    /// Returns the facts about `request`, if it is a getData or an exists.
+    pub(super) fn of(request: &Request, frame_bytes: usize) -> Option<DeferredRead> {
+        let Request::Read(Read::GetData { path, .. } | Read::Exists { path, .. }) = request else {
+            return None;
+        };
+        Some(DeferredRead { path: path.clone(), frame_bytes: frame_bytes as u32 })
+    }
+
+    /// Returns the read's path, and its load with a response of `sent_bytes`.
+    pub(super) fn into_load(self, sent_bytes: usize) -> (Bytes, Load) {
+        let received_bytes = self.frame_bytes.into();
+        let sent_bytes = sent_bytes as u64;
+        (self.path, Load { requests: 1, received_bytes, sent_bytes, ..Load::default() })
+    }
 }
 
 /// The client of a connection, and the records that belong to no single request.
@@ -126,6 +154,25 @@ impl Records {
             }
         }
         Some(recording)
+    }
+
+    /// Begins the record of a request, if that was deferred. `origin` is the client as it was when
+    /// the request arrived.
+    pub(super) fn begin_deferred(&self, context: &mut Context, origin: &Origin) {
+        let Some(DeferredRead { path, frame_bytes }) = context.deferred.take() else { return };
+        let call = opcode::name(context.tag.opcode);
+        let mut recording = self.begin(call, Class::Read, context.arrived);
+        recording.origin.clone_from(origin);
+        recording.request_bytes = frame_bytes.into();
+        recording.key = path;
+        context.recording = Some(recording);
+    }
+
+    /// Notes in the metrics that `count` reads have succeeded without waiting.
+    pub(super) fn on_immediate_reads(&self, count: usize) {
+        for _ in 0..count {
+            self.service.metrics().zookeeper.seconds.read.observe(0.0);
+        }
     }
 
     /// Notes that the connection proposes its next batch.

@@ -102,7 +102,7 @@ impl State {
         self.statistics.received += received as u64;
         self.statistics.sent += sent.len() as u64;
         for output in sent {
-            if let Output::Response { tag: Context { tag, arrived, recording }, zxid, result } =
+            if let Output::Response { tag: Context { tag, arrived, recording, .. }, zxid, result } =
                 output
             {
                 let xid = if tag.xid < 0 { peer.last.xid } else { tag.xid };

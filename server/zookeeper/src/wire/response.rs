@@ -253,6 +253,15 @@ fn put_names<'a>(
     true
 }
 
+/// Returns the length of the frame with which a getData or an exists returns `node`.
+pub(crate) fn node_frame_bytes(opcode: i32, node: &Node) -> usize {
+    const HEADER_BYTES: usize = 16;
+    const STAT_BYTES: usize = 68;
+    let data_bytes =
+        if opcode == opcode::GET_DATA { 4 + node.data().map_or(0, <[u8]>::len) } else { 0 };
+    HEADER_BYTES + data_bytes + STAT_BYTES
+}
+
 fn put_node(opcode: i32, node: &Node, out: &mut Vec<u8>) {
     match opcode {
         opcode::CREATE => return put_bytes(node.path(), out),

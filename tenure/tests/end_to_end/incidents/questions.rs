@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{ANN, DELETE, ROOT, Site};
 use crate::process::Process;
-use crate::zookeeper::{GET_DATA, NO_NODE, buffer, create, read, request};
+use crate::zookeeper::{EXISTS, GET_DATA, NO_NODE, buffer, create, read, request};
 
 const EPHEMERAL: i32 = 1;
 const EPHEMERAL_SEQUENTIAL: i32 = 3;
@@ -89,6 +89,50 @@ async fn who_loads_it() {
     site.assert_fails(&format!("kill 192.0.2.1 {ROOT}"), "has no connection");
     site.cluster.members[2].terminate().await;
     site.assert_fails(&format!("{top} {ROOT}"), "these members are missing");
+}
+
+/// A read that succeeds at once has no record, unlike one that fails, waits, or is large.
+#[tokio::test]
+async fn top_counts_each_pipelined_read_once() {
+    let site = Site::start(1, &[]).await;
+    let mut session = site.session(40_000).await;
+    let mut requests = vec![create("/reads", b"", 0)];
+    requests.push(create("/reads/small", &[7; 100], 0));
+    requests.push(create("/large", &vec![7; 200_000], 0));
+    for request in requests {
+        assert_eq!(session.call(&request).await, 0);
+    }
+    let reads = [read(GET_DATA, "/reads/small"), read(EXISTS, "/reads/small")];
+    let mut requests = vec![read(GET_DATA, "/reads/missing"), read(GET_DATA, "/large")];
+    requests.extend(reads.iter().cycle().take(20).cloned());
+    // The remaining reads wait for this write.
+    requests.push(create("/reads/later-", b"", EPHEMERAL_SEQUENTIAL));
+    requests.extend(reads.iter().cycle().take(20).cloned());
+
+    let mut sent_bytes = 0;
+    let mut received_bytes = 0;
+    for _ in 0..500 {
+        session.send(&requests.concat()).await;
+        for request in &requests {
+            let response = session.frame().await.expect("a response");
+            if !request.ends_with(b"/large\0") {
+                sent_bytes += response.len();
+                received_bytes += request.len() - 4;
+            }
+        }
+    }
+
+    let load = site.json("top", |_| true).await;
+    let row = |prefix| rows(&load["prefixes"]).iter().find(|it| it["prefix"] == prefix);
+    let rate = |prefix, name| row(prefix).and_then(|it| it[name].as_f64()).expect("a rate");
+    // The report has only rates. The large reads show the time by which it has divided.
+    let seconds = 500.0 * 200_088.0 / rate("/large", "sent_bytes_per_second");
+    let totals =
+        [("sent_bytes_per_second", sent_bytes), ("received_bytes_per_second", received_bytes)];
+    for (name, total) in totals {
+        let ratio = rate("/reads/", name) * seconds / total as f64;
+        assert!((ratio - 1.0).abs() < 0.005, "{name}: {ratio} in {load}");
+    }
 }
 
 #[tokio::test]

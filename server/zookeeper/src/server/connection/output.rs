@@ -5,12 +5,13 @@ use std::io;
 use bytes::Buf;
 use tenure_kv::zookeeper::{Output, Response};
 use tenure_service::Error;
+use tenure_service::activity::Origin;
 use tenure_store::znodes::Refusal;
 use tokio::time::Instant;
 
 use super::{CHUNK_BYTES, Connection};
 use crate::server::records::Context;
-use crate::wire::response::{Encoder, put_event, put_handshake};
+use crate::wire::response::{Encoder, node_frame_bytes, put_event, put_handshake};
 
 /// The largest estimated encoding cost (`Output::cost_bytes`) of a response that is encoded on the
 /// connection's own task. A costlier response, such as a long list of children, is encoded on the
@@ -18,19 +19,41 @@ use crate::wire::response::{Encoder, put_event, put_handshake};
 const MAX_INLINE_BYTES: usize = 128 << 10;
 
 impl Connection {
-    /// Notes the results among the outputs that were just taken.
-    pub(super) fn record_results(&mut self) {
+    /// Counts the reads among the outputs that were just taken which have succeeded, and still have
+    /// no record. `origin` is the client that has sent them.
+    pub(super) fn count_immediate_reads(&mut self, origin: &Origin) {
+        let mut count = 0;
+        let loads = self.outputs.iter_mut().filter_map(|output| {
+            let Output::Response { tag: context, result: Ok(Response::Node(node)), .. } = output
+            else {
+                return None;
+            };
+            let sent_bytes = node_frame_bytes(context.tag.opcode, node);
+            // Encoding a large response may wait for the blocking pool, and so be slow.
+            let read = context.deferred.take_if(|_| sent_bytes <= MAX_INLINE_BYTES)?;
+            count += 1;
+            Some(read.into_load(sent_bytes))
+        });
+        let mut loads = loads.peekable();
+        if loads.peek().is_some() {
+            self.server.service.recorder().count_reads(origin, self.taken_at, loads);
+        }
+        self.records.on_immediate_reads(count);
+    }
+
+    /// Notes the results among the outputs that were just taken. `origin` is the client of the
+    /// requests whose records were deferred.
+    pub(super) fn record_results(&mut self, origin: &Origin) {
         for output in &mut self.outputs {
             match output {
                 Output::Connected(result) => self.records.end_handshake(*result),
-                Output::Response {
-                    tag: Context { recording: Some(recording), .. },
-                    zxid,
-                    result,
-                } => {
-                    self.records.on_result(recording, *zxid, result, self.taken_at);
+                Output::Response { tag: context, zxid, result } => {
+                    self.records.begin_deferred(context, origin);
+                    if let Some(recording) = &mut context.recording {
+                        self.records.on_result(recording, *zxid, result, self.taken_at);
+                    }
                 }
-                Output::Response { .. } | Output::Event { .. } => {}
+                Output::Event { .. } => {}
             }
         }
     }
