@@ -19,8 +19,8 @@ def install_apiserver():
 class ApiServer:
     """A running kube-apiserver that stores its objects at the URLs `endpoints`."""
 
-    def __init__(self, sandbox, endpoints, *flags, name="apiserver"):
-        program = install_apiserver()
+    def __init__(self, sandbox, endpoints, *flags, name="apiserver", program=None):
+        program = program or install_apiserver()
         port = sandbox.port()
         tokens = sandbox.write(f"{name}/tokens", f"{TOKEN},admin,1,system:masters\n")
         key = tokens.with_name("accounts.key")

@@ -26,6 +26,9 @@ def etcd_version_of(module):
 REFERENCE_ETCD = etcd_version_of("tests")
 # The version of etcd that the benchmarks measure.
 NEWEST_ETCD = etcd_version_of("bench")
+# The Go module that locks Kubernetes 1.38, and the newer Go that it needs. Go downloads that.
+KUBERNETES_MODULE = "tests/upstream/integration"
+KUBERNETES_GO = {"GOTOOLCHAIN": "go1.27.3"}
 
 
 @contextlib.contextmanager
@@ -120,6 +123,17 @@ def etcd(version=REFERENCE_ETCD, program="etcd"):
 def etcdctl():
     """The reference version of etcdctl."""
     return etcd(program="etcdctl")
+
+
+def newest_apiserver():
+    """kube-apiserver 1.38, from its source. The first build takes a quarter of an hour."""
+
+    def install(directory):
+        command = ["go", "build", "-o", f"{directory}/", "k8s.io/kubernetes/cmd/kube-apiserver"]
+        run(*command, cwd=ROOT / KUBERNETES_MODULE, env=KUBERNETES_GO)
+
+    version = digest(f"{KUBERNETES_MODULE}/go.mod")
+    return installed(f"kube-apiserver-{version}", install) / "kube-apiserver"
 
 
 def conda(*packages):

@@ -2,7 +2,9 @@
 
 import dataclasses
 import json
+import os
 import shutil
+import sys
 from pathlib import Path
 
 from tests.harness import programs
@@ -11,8 +13,7 @@ from tests.harness.processes import ROOT, output, run
 HERE = ROOT / "tests/upstream"
 RESULTS = programs.TARGET / "upstream"
 ETCD_TESTS = "go.etcd.io/etcd/tests/v3"
-# Kubernetes 1.38 needs a newer Go than the other programs. Go downloads it.
-KUBERNETES_GO = "go1.27.3"
+INTEGRATION = ROOT / programs.KUBERNETES_MODULE
 KUBERNETES_PACKAGES = [
     "registry/generic/registry",
     "storage/cacher",
@@ -22,6 +23,14 @@ KUBERNETES_PACKAGES = [
     "storage/etcd3/preflight",
     "storage/storagebackend/factory",
 ]
+# The packages of Kubernetes' integration tests, each with a pattern for those that stress storage.
+INTEGRATION_TESTS = {
+    "apimachinery": "^Test",
+    "apiserver": "^Test(List|GetOptions|APIList|Watch|Sharded|Delet|PatchConflicts|MaxResource)",
+    "apiserver/storage": "^Test",
+    "controlplane/transformation": "^Test(Secrets|Storage|.*Corrupt|AllowUnsafe|CRAllowUnsafe)",
+    "etcd": "^Test",
+}
 
 
 @dataclasses.dataclass
@@ -32,14 +41,21 @@ class Package:
     command: list
     directory: Path
     env: dict
+    pattern: str = "^Test"
 
     def test_names(self):
-        return output(*self.command, "-test.list=^Test", cwd=self.directory).split()
+        # The integration tests start a server even to list themselves.
+        command = [*self.command, f"-test.list={self.pattern}"]
+        return output(*command, cwd=self.directory, env=self.env).split()
 
 
 def build(sandbox, suite):
     """Returns the packages of a suite."""
-    return build_kubernetes(sandbox) if suite == "kubernetes" else [build_etcd(sandbox, suite)]
+    if suite == "kubernetes":
+        return build_kubernetes(sandbox)
+    if suite == "integration":
+        return [build_integration(sandbox, name) for name in INTEGRATION_TESTS]
+    return [build_etcd(sandbox, suite)]
 
 
 def build_kubernetes(sandbox):
@@ -53,6 +69,39 @@ def build_kubernetes(sandbox):
         go(module, "test", "-c", "-o", binary, f"k8s.io/apiserver/pkg/{name}")
         packages.append(Package("kubernetes", [binary], source / "pkg" / name, env))
     return packages
+
+
+def build_integration(sandbox, name):
+    """Returns a package of Kubernetes' integration tests, which start `etcd` from the path."""
+    source = sandbox.path / "kubernetes"
+    binaries = sandbox.path / "bin"
+    if not source.exists():
+        copy_dependency(INTEGRATION, "k8s.io/kubernetes", source)
+        copy_dependency(INTEGRATION, "k8s.io/api", source / "staging/src/k8s.io/api")
+        binaries.mkdir()
+        (binaries / "etcd").symlink_to(programs.tenure())
+    # Some tests expect the name that `go test` gives the program.
+    binary = sandbox.path / f"{Path(name).name}.test"
+    package = f"k8s.io/kubernetes/test/integration/{name}"
+    go(INTEGRATION, "test", "-c", "-vet=off", "-o", binary, package)
+    directory = source / "test/integration" / name
+    return Package("integration", [binary], directory, path_with(binaries), INTEGRATION_TESTS[name])
+
+
+def through_follower(sandbox, package, roles_file):
+    """Returns a copy of an integration package whose `etcd` is a follower of three members.
+
+    Each time that one stops, it appends its role to `roles_file`.
+    """
+    script = f'exec "{sys.executable}" "{INTEGRATION}/follower.py" "{sandbox.path}/bin/etcd" "$@"'
+    program = sandbox.write("follower/etcd", f"#!/bin/sh\n{script}\n")
+    program.chmod(0o755)
+    env = path_with(program.parent) | {"ROLES_FILE": roles_file}
+    return dataclasses.replace(package, suite="follower", env=env)
+
+
+def path_with(directory):
+    return {"PATH": f"{directory}:{os.environ['PATH']}"}
 
 
 def build_etcd(sandbox, suite):
@@ -120,5 +169,5 @@ def replace(path, old, new):
 
 
 def go(directory, *arguments):
-    env = {"GOTOOLCHAIN": KUBERNETES_GO} if directory == HERE / "kubernetes" else {}
+    env = programs.KUBERNETES_GO if directory in (HERE / "kubernetes", INTEGRATION) else {}
     return output("go", *arguments, cwd=directory, env=env)

@@ -9,21 +9,24 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.harness import programs
-from tests.upstream.suites import HERE, RESULTS, Package, build
+from tests.upstream.suites import HERE, RESULTS, Package, build, build_integration, through_follower
 
 # The minimum number of passed tests in each suite, as the top-level README.md states. Without it, a
 # test that begins to skip itself would go unnoticed.
-MIN_PASSED = {"common": 82, "e2e": 179, "kubernetes": 172, "robustness": 1}
+MIN_PASSED = {"common": 82, "e2e": 179, "kubernetes": 172, "integration": 45, "robustness": 1}
 # The tests that --quick selects. The robustness suite has no short ones.
 QUICK = {
     "common": ["TestKVPut"],
     "e2e": ["TestCtlV3PutIgnoreValue", "TestCtlV3Snapshot", "TestGateway"],
     "kubernetes": ["TestCreate"],
+    "integration": ["TestAPIListChunking"],
 }
 # The tests that run alone, because they measure time, or must hash many passwords by a deadline.
 TIMED_PREFIXES = (
     "TestWatchDelay",
     "TestRobustness",
+    "TestCorrectness",
+    "TestPatchConflicts",
     "TestCtlV3AuthFromKeyPerm",
     "TestCtlV3AuthCertCNWithWithConcurrentOperation",
     # These count the cancelled watches without waiting for etcdctl to exit.
@@ -31,7 +34,9 @@ TIMED_PREFIXES = (
 )
 # The suites use fixed ports, and may leave processes behind. A user namespace needs no root.
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"]
-ISOLATED += ["sh", "-c", 'ip link set lo up && "$@"', "sh"]
+LOOPBACK = "ip link set lo up"
+# kube-apiserver advertises the address of the interface that has the default route.
+DEFAULT_ROUTE = "ip address add 192.0.2.1/24 dev lo && ip route add default via 192.0.2.2"
 
 
 @pytest.mark.timeout(4 * 3600)
@@ -58,6 +63,18 @@ def test_suite(sandbox, pytestconfig, monkeypatch, quick, suite):
     assert chosen or len(results["passed"]) >= MIN_PASSED[suite]
 
 
+@pytest.mark.timeout(3600)
+def test_linearizability_at_a_follower(sandbox):
+    """Kubernetes' own check of linearizability and watches passes at a follower of three."""
+    programs.debian("iproute2")
+    roles_file = sandbox.path / "roles"
+    package = build_integration(sandbox, "apiserver/storage")
+    package = through_follower(sandbox, package, roles_file)
+    verdict = GoTest(package, "TestCorrectness", []).run(sandbox)
+    assert verdict == "passed", f"the log is in {RESULTS / 'logs/follower'}"
+    assert set(roles_file.read_text().split()) == {"follower"}
+
+
 @dataclasses.dataclass
 class GoTest:
     package: Package
@@ -69,12 +86,16 @@ class GoTest:
         package = self.package
         label = f"{package.directory.name}-{self.name.replace('/', '-')}"
         directory = package.directory
-        if package.suite != "kubernetes":
+        network = LOOPBACK
+        if package.suite in ("integration", "follower"):
+            network += f" && {DEFAULT_ROUTE}"
+        elif package.suite != "kubernetes":
             # Some of etcd's tests leave a data directory in the working directory, so each test
             # gets its own. It is a sibling of the original, because the fixtures are in the parent.
             directory = directory.with_name(label)
             directory.mkdir()
-        command = [*ISOLATED, *package.command, "-test.v", "-test.timeout=6m"]
+        command = [*ISOLATED, "sh", "-c", f'{network} && "$@"', "sh"]
+        command += [*package.command, "-test.v", "-test.timeout=6m"]
         command.append(f"-test.run={anchored(self.name)}")
         command.append(f"-test.skip={'|'.join(map(anchored, self.excluded_subtests))}")
         path = RESULTS / "logs" / package.suite / f"{label}.log"
