@@ -1,7 +1,8 @@
 // Kubernetes loads a kube-apiserver with lease updates, pod churn and consistent LISTs, all at fixed
-// rates. It prints the median and the 99th percentile of each one's latency, in ms.
+// rates. It prints the median and the 99th percentile of each one's latency, in ms. With
+// after-write, it prints them for GETs and DELETEs, and needs the leases of an earlier run.
 //
-//	kubernetes URL SECONDS
+//	kubernetes URL SECONDS|after-write
 package main
 
 import (
@@ -22,6 +23,8 @@ const (
 	pods       = "/api/v1/namespaces/default/pods"
 	configMaps = "/api/v1/namespaces/default/configmaps"
 	nodes      = 100
+	// The number of GETs, and of DELETEs, that follow a write.
+	samples = 100
 )
 
 // The server is the benchmark's own, on loopback, with a self-signed certificate.
@@ -83,7 +86,33 @@ func churnPod(number int) {
 	call("DELETE", fmt.Sprintf("%s/p%d", pods, number), "")
 }
 
+// afterWrite returns the sorted latencies of requests that each directly follow a lease update.
+func afterWrite(method string) []time.Duration {
+	latencies := make([]time.Duration, samples)
+	for number := range latencies {
+		renewLease(number)
+		began := time.Now()
+		call(method, fmt.Sprintf("%s/sample%d", configMaps, number), "")
+		latencies[number] = time.Since(began)
+	}
+	slices.Sort(latencies)
+	return latencies
+}
+
+func report(series ...[]time.Duration) {
+	for _, it := range series {
+		fmt.Print(it[len(it)/2].Seconds()*1000, it[len(it)*99/100].Seconds()*1000, " ")
+	}
+}
+
 func main() {
+	if os.Args[2] == "after-write" {
+		for number := range samples {
+			call("POST", configMaps, fmt.Sprintf(`{"metadata": {"name": "sample%d"}}`, number))
+		}
+		report(afterWrite("GET"), afterWrite("DELETE"))
+		return
+	}
 	call("POST", "/api/v1/namespaces/default/serviceaccounts", `{"metadata": {"name": "default"}}`)
 	for number := range nodes {
 		object := fmt.Sprintf(`{"metadata": {"name": "n%d"}}`, number)
@@ -99,7 +128,5 @@ func main() {
 	loads.Go(func() { latencies[1] = pace(19*time.Millisecond, renewLease) })
 	loads.Go(func() { latencies[2] = pace(101*time.Millisecond, churnPod) })
 	loads.Wait()
-	for _, it := range latencies {
-		fmt.Print(it[len(it)/2].Seconds()*1000, it[len(it)*99/100].Seconds()*1000, " ")
-	}
+	report(latencies[:]...)
 }
