@@ -39,7 +39,9 @@ async fn concurrent_proposals_each_get_their_own_output() {
 #[tokio::test(start_paused = true)]
 async fn a_failure_says_whether_the_command_may_have_been_applied() {
     let cluster = tenure_runtime::testing::Cluster::new(1, 2);
-    let options = |number| cluster.options(number).request_timeout(Duration::ZERO);
+    // A proposal waits for two election timeouts more, as a leader does for its quorum. The margin
+    // covers a response of the follower that arrives after the proposal.
+    let options = |number| cluster.options(number).request_timeout(Duration::from_millis(100));
     let mut members = Vec::new();
     for number in 0..2 {
         members.push(Member::start(options(number), Counter::default()).await.unwrap());
