@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	cryptorand "crypto/rand"
 	"fmt"
 	"io"
 	"math/rand"
@@ -64,6 +65,21 @@ func getFrom(number int, options ...v3.OpOption) *v3.GetResponse {
 	return must(etcd().Get(ctx, key(number), append(options, v3.WithRange("k0"))...))
 }
 
+// oldSmallRanges returns a shape of 5,000 different ranges of 20 keys at an old revision.
+func oldSmallRanges(name, how string, option v3.OpOption) shape {
+	what := "old ranges of 20 keys " + how + ", of N keys that were written twice since"
+	return shape{name, what, 50_000, 0.8, func(n int) func() {
+		revision := fill(n)
+		fill(n)
+		fill(n)
+		return repeat(5000, func(at int) {
+			first := at * 7919 % (n - 20)
+			options := []v3.OpOption{v3.WithRange(key(first + 20)), v3.WithRev(revision), option}
+			expect(int(must(etcd().Get(ctx, key(first), options...)).Count), 20)
+		})
+	}}
+}
+
 // ranges returns a shape of twenty different ranges over almost all of N keys.
 func ranges(name, what string, options ...v3.OpOption) shape {
 	return shape{name, what, 50_000, 0.8, func(n int) func() {
@@ -87,16 +103,9 @@ var rangeShapes = []shape{
 	oldPages("old-pages", "written twice since", 0.3, func(n int) { fill(n); fill(n) }),
 	oldPages("old-pages-deleted", "deleted since", 0.8, func(int) { deleteAll() }),
 	oldPages("old-pages-recreated", "deleted and created since", 0.8, func(n int) { deleteAll(); fill(n) }),
-	{"old-small-ranges", "old ranges of 20 keys with a limit of 5, of N keys that were written twice since", 50_000, 0.8, func(n int) func() {
-		revision := fill(n)
-		fill(n)
-		fill(n)
-		return repeat(5000, func(at int) {
-			first := at * 7919 % (n - 20)
-			options := []v3.OpOption{v3.WithRange(key(first + 20)), v3.WithRev(revision), v3.WithLimit(5)}
-			expect(int(must(etcd().Get(ctx, key(first), options...)).Count), 20)
-		})
-	}},
+	oldSmallRanges("old-small-ranges", "with a limit of 5", v3.WithLimit(5)),
+	oldSmallRanges("old-small-counts", "that are only counted", v3.WithCountOnly()),
+	oldSmallRanges("old-small-sorted", "by descending revision", v3.WithSort(v3.SortByModRevision, v3.SortDescend)),
 	{"old-pages-created", "old pages of a range whose N keys were created since", 50_000, 0.8, func(n int) func() {
 		revision := fill(0)
 		fill(n)
@@ -323,8 +332,16 @@ var leaseShapes = []shape{
 func snapshot(int) { must(io.Copy(io.Discard, must(etcd().SnapshotWithVersion(ctx)).Snapshot)) }
 
 var maintenanceShapes = []shape{
-	{"snapshot", "snapshots of N compressible values of 8 kB", 20_000, 0.8, func(n int) func() {
+	{"snapshot", "snapshots of N compressible values of 8 kB", 20_000, 1, func(n int) func() {
 		fillCompressible(n)
+		return repeat(3, snapshot)
+	}},
+	{"snapshot-random", "snapshots of N random values of 8 kB", 20_000, 1, func(n int) func() {
+		parallel(64, n, func(number int) {
+			value := make([]byte, 8000)
+			must(cryptorand.Read(value))
+			must(etcd().Put(ctx, key(number), string(value)))
+		})
 		return repeat(3, snapshot)
 	}},
 	{"snapshot-small", "snapshots of N small values", 100_000, 1, func(n int) func() {
