@@ -18,14 +18,16 @@ def main(options):
     print(report(options.rounds, "markdown"))
 
 
-def report(rounds, output_format):
+def report(rounds, output_format, alone=None):
+    """Measures Tenure and etcd, or else only the binary of Tenure that `alone` names."""
     with Sandbox() as sandbox:
         arguments = [
             f"--rounds={rounds}",
             "--gaps=1",
-            f"--etcd-binary={etcd()}",
             f"--base-port={sandbox.port(6)}",
             f"--data={sandbox.path}",
             f"--write-out={output_format}",
         ]
-        return output(programs.tenure(), "bench", "failover", *arguments, stderr=None)
+        if not alone:
+            arguments.append(f"--etcd-binary={etcd()}")
+        return output(alone or programs.tenure(), "bench", "failover", *arguments, stderr=None)

@@ -17,7 +17,7 @@ from functools import partial
 from bench.benchmarks import failover
 from bench.generators import stock, stock_load, stock_program
 from bench.rounds import MIB, add_rounds, bold, run_rounds, table
-from bench.servers import SYSTEMS, etcd, new_cluster
+from bench.servers import OTHER_BUILD, SYSTEMS, absolute_path, etcd, new_cluster
 from tests.harness import programs
 from tests.harness.processes import ROOT, output
 
@@ -47,10 +47,16 @@ PICTURE = """\
 
 def add_arguments(parser):
     add_rounds(parser, seconds=3)
-    parser.add_argument("--write", action="store_true", help="update README.md and its chart")
+    output_group = parser.add_mutually_exclusive_group()
+    output_group.add_argument("--write", action="store_true", help="update README.md and its chart")
+    text = "compare with this binary of Tenure, instead of etcd"
+    output_group.add_argument("--other-build", type=absolute_path, metavar="PATH", help=text)
 
 
 def main(options):
+    if options.other_build:
+        compare_builds(options.rounds, options.seconds, options.other_build)
+        return
     if options.write and not SECTION.search(README.read_text()):
         sys.exit("README.md lacks the markers <!-- headline --> and <!-- /headline -->")
     for build in (programs.tenure, etcd, stock_program):
@@ -64,17 +70,39 @@ def main(options):
 
 def measure(rounds, seconds):
     """Returns Tenure's and etcd's median for each row."""
-    loads = [partial(measure_requests, seconds), partial(measure_kubernetes, seconds)]
-    results = run_rounds(rounds, SYSTEMS, *loads, measure_state)
+    results = run_rounds(rounds, SYSTEMS, *measurements(new_cluster, seconds))
     faults = json.loads(failover.report(rounds, "json"))
-    for row, signal in [(KILLED, "SIGKILL"), (FROZEN, "SIGSTOP")]:
-        pauses = faults[f"{signal} to the leader"]["longest time without a write, ms"]
+    for row, pauses in write_pauses(faults):
         results.values[row] = {system: pauses[system.lower()] for system in SYSTEMS}
     return {row: results.medians(row, SYSTEMS) for row in ROWS}
 
 
-def measure_requests(seconds, sandbox, system):
-    cluster = new_cluster(sandbox, system).start()
+def compare_builds(rounds, seconds, other_build):
+    binaries = {"Tenure": programs.tenure(), OTHER_BUILD: other_build}
+
+    def measure_pauses(_sandbox, system):
+        faults = json.loads(failover.report(1, "json", alone=binaries[system]))
+        return {row: pauses["tenure"][0] for row, pauses in write_pauses(faults)}
+
+    stock_program()
+    others = measurements(partial(new_cluster, other_build=other_build), seconds)
+    results = run_rounds(rounds, list(binaries), *others, measure_pauses)
+    print(results.table(list(binaries), baseline=OTHER_BUILD))
+
+
+def measurements(create, seconds):
+    """Returns the measurements with a stock client. `create` takes the place of `new_cluster`."""
+    loads = [partial(load, create, seconds) for load in (measure_requests, measure_kubernetes)]
+    return [*loads, partial(measure_state, create)]
+
+
+def write_pauses(faults):
+    for row, signal in [(KILLED, "SIGKILL"), (FROZEN, "SIGSTOP")]:
+        yield row, faults[f"{signal} to the leader"]["longest time without a write, ms"]
+
+
+def measure_requests(create, seconds, sandbox, system):
+    cluster = create(sandbox, system).start()
     stock(cluster, "fill", 10_240, 256)
     # Two of three clients are at a follower. A random member would make the rounds differ.
     follower = cluster.followers()[0]
@@ -84,13 +112,13 @@ def measure_requests(seconds, sandbox, system):
     yield PUTS, stock_load(cluster, "put", 64, seconds)["ops/s"]
 
 
-def measure_kubernetes(seconds, sandbox, system):
-    cluster = new_cluster(sandbox, system).start()
+def measure_kubernetes(create, seconds, sandbox, system):
+    cluster = create(sandbox, system).start()
     yield KUBERNETES, stock_load(cluster, "kubernetes", 64, seconds, value_bytes=8192)["ops/s"]
 
 
-def measure_state(sandbox, system):
-    cluster = new_cluster(sandbox, system).start()
+def measure_state(create, sandbox, system):
+    cluster = create(sandbox, system).start()
     # The second version of each key gives the compaction something to remove. Transactions would
     # be faster, but would inflate the last 5,000 log entries, which etcd keeps in memory.
     for _ in range(2):
