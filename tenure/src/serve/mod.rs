@@ -153,7 +153,7 @@ fn runtime(worker_threads: Option<u16>) -> io::Result<Runtime> {
         Builder::new_current_thread()
     } else {
         let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(threads);
+        builder.worker_threads(threads).thread_name("worker");
         builder
     };
     builder.enable_all().build()

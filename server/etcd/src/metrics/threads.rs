@@ -39,7 +39,10 @@ impl Stat {
         let (name, fields) = rest.rsplit_once(") ")?;
         // The user and the system time are the fields 14 and 15, and the name is field 2.
         let times = fields.split(' ').skip(11).take(2).map(|it| it.parse::<u64>().ok());
-        Some(Stat { id: id.parse().ok()?, name: name.to_owned(), ticks: times.sum::<Option<_>>()? })
+        let id = id.parse().ok()?;
+        // The main thread has the name of the executable, which may differ between members.
+        let name = if id == u64::from(std::process::id()) { "main" } else { name };
+        Some(Stat { id, name: name.to_owned(), ticks: times.sum::<Option<_>>()? })
     }
 }
 
@@ -69,7 +72,7 @@ impl Collector for ThreadMetrics {
             MetricType::Counter,
         )?;
         for (name, &ticks) in &totals.by_name {
-            // Label values are not escaped, and the main thread has the name of the executable.
+            // Label values are not escaped, and a thread's name may have any character.
             let name = name.replace(['"', '\\', '\n'], "_");
             let seconds = ticks as f64 / TICKS_PER_SECOND;
             let labels = [("thread", name.as_str())];
@@ -83,7 +86,9 @@ impl Collector for ThreadMetrics {
 mod tests {
     use super::*;
 
-    fn stat(id: u64, name: &str, user: u64) -> Stat {
+    /// Returns the process's thread with the given number. The main thread has the number 0.
+    fn stat(number: u32, name: &str, user: u64) -> Stat {
+        let id = std::process::id() + number;
         let line = format!("{id} ({name}) S 1 7 7 0 -1 4194368 90 0 0 0 {user} 1 0 0 20 0 9\n");
         Stat::parse(&line).expect("it is a valid line")
     }
@@ -94,5 +99,10 @@ mod tests {
         totals.update([stat(1, "a) b", 9), stat(2, "pool", 19), stat(3, "pool", 29)].into_iter());
         totals.update([stat(1, "a) b", 14), stat(3, "pool", 1)].into_iter());
         assert_eq!(totals.by_name, [("a) b".into(), 15), ("pool".into(), 52)].into());
+    }
+
+    #[test]
+    fn the_main_thread_is_not_named_after_the_executable() {
+        assert_eq!(stat(0, "tenure-0.2.0", 9).name, "main");
     }
 }

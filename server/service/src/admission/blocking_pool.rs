@@ -289,11 +289,10 @@ fn start_pool(host: &Host, name: &str, threads: usize, niceness: i32) -> io::Res
     }
     let (work, queue) = mpsc::channel();
     let queue = Arc::new(Mutex::new(queue));
-    for number in 0..threads {
+    for _ in 0..threads {
         let queue = queue.clone();
-        thread::Builder::new()
-            .name(format!("{name}-{number}"))
-            .spawn(move || serve(&queue, niceness))?;
+        // The threads share their name, so that the metrics report the pool's total CPU time.
+        thread::Builder::new().name(name.to_owned()).spawn(move || serve(&queue, niceness))?;
     }
     Ok(Box::new(move |job| drop(work.send(job))))
 }
