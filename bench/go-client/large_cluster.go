@@ -3,6 +3,8 @@ package main
 // This file imitates the steady state of a large Kubernetes cluster.
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -11,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	etcd "go.etcd.io/etcd/client/v3"
 )
 
@@ -21,6 +24,7 @@ const (
 	listsPerCompaction = 5
 	samplePeriod       = 5 * time.Second
 	podContainers      = 6
+	retryDelay         = 100 * time.Millisecond
 )
 
 // podObject returns about 3 kB that resemble a Pod: mostly fixed text, with a name and some ids.
@@ -39,6 +43,20 @@ func podObject(pod int) string {
 	return text.String()
 }
 
+// A retryingKV repeats the requests that an overloaded server refuses, as Kubernetes' components
+// do. A stall then shows in the latencies, and does not end the run.
+type retryingKV struct{ etcd.KV }
+
+func (kv retryingKV) Do(ctx context.Context, request etcd.Op) (etcd.OpResponse, error) {
+	for {
+		response, err := kv.KV.Do(ctx, request)
+		if !errors.Is(err, rpctypes.ErrTooManyRequests) {
+			return response, err
+		}
+		time.Sleep(retryDelay)
+	}
+}
+
 // An object is a key that is updated with a comparison of its revision, by one writer at a time.
 type object struct {
 	sync.Mutex
@@ -48,7 +66,7 @@ type object struct {
 func (it *object) update(kv etcd.KV, key, value string) {
 	it.Lock()
 	defer it.Unlock()
-	it.revision = putIf(kv, key, value, "=", it.revision)
+	it.revision = putIf(retryingKV{kv}, key, value, "=", it.revision)
 }
 
 type largeCluster struct {
