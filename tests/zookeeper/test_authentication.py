@@ -131,6 +131,22 @@ def test_logins_with_a_sasl_superuser(sandbox):
     assert_matches(found, "a@R1@R2: .* INVALIDACL")
 
 
+def test_logins_with_a_variable_in_a_named_section(sandbox, monkeypatch):
+    """An environment variable takes the place of Java's system property in a password."""
+    users = 'user_bob="${password}" user_root="${password}"'
+    path = sandbox.write("named.jaas", f"Ensemble {{ {LOGIN_MODULE} {users}; }};\n")
+    flags = [f"--zookeeper-jaas-file={path}", "--zookeeper-jaas-section=Ensemble"]
+    monkeypatch.setenv("password", "secret")
+    found = logins(Cluster(sandbox, 1, *flags, zookeeper=True))
+    jvm_options = [
+        f"-Djava.security.auth.login.config={path}",
+        "-Dzookeeper.sasl.serverconfig=Ensemble",
+        "-Dpassword=secret",
+    ]
+    assert found == sasl_logins(sandbox, "zookeeper", *jvm_options)
+    assert_matches(found, "bob:secret .* SaslAuthenticated")
+
+
 def test_logins_when_sasl_is_required(sandbox):
     """A session without a login is closed as by ZooKeeper."""
     jvm_option = "-Dzookeeper.sessionRequireClientSASLAuth=true"

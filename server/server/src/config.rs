@@ -259,6 +259,9 @@ pub enum ConfigError {
          tls:// address with --trusted-ca-file, and not --zookeeper-client-auth none"
     )]
     UnavailableScheme(&'static str),
+    /// The SASL users of the ZooKeeper port cannot be read from the JAAS file.
+    #[error("--zookeeper-jaas-file: {0}")]
+    Jaas(tenure_zookeeper::JaasError),
     /// The ZooKeeper super user's digest has the wrong length for the digest algorithm, so no
     /// password would match it.
     #[error("--zookeeper-super-digest does not match --zookeeper-digest-algorithm")]

@@ -13,6 +13,7 @@ mod auth;
 mod client;
 mod digest;
 pub mod import;
+mod jaas;
 mod options;
 mod permission;
 mod server;
@@ -20,9 +21,8 @@ mod wire;
 
 pub use client::{Client, ClientError};
 pub use digest::DigestAlgorithm;
-pub use options::{
-    Address, ClientAuth, DEFAULT_WORDS, Options, sasl_users, super_digest, x509_subject,
-};
+pub use jaas::{JaasError, JaasFile};
+pub use options::{Address, ClientAuth, DEFAULT_WORDS, Options, super_digest, x509_subject};
 pub use permission::Permission;
 pub use server::{advertise, serve};
 pub use tenure_store::znodes::{Code, Scheme, Stat, is_valid_path};

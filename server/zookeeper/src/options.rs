@@ -202,73 +202,6 @@ pub fn x509_subject(subject: &str) -> Result<String, &'static str> {
     )
 }
 
-/// Parses the text of a JAAS file, and returns the passwords by user name: the options
-/// `user_NAME="password"` in the section `Server`.
-///
-/// # Errors
-///
-/// Fails if a string or comment is not terminated, or if the section is missing or has no users.
-pub fn sasl_users(jaas: &str) -> Result<BTreeMap<String, String>, String> {
-    let tokens = tokens(jaas)?;
-    let section =
-        tokens.windows(2).position(|pair| pair == [Token::Word("Server".into()), Token::Sign('{')]);
-    let rest = &tokens[section.ok_or("it has no section `Server`")?..];
-    let section = rest.split(|token| *token == Token::Sign('}')).next().unwrap_or_default();
-    let user = |option: &[Token]| match option {
-        [Token::Word(name), Token::Sign('='), Token::Word(password)] => {
-            Some((name.strip_prefix("user_")?.to_owned(), password.clone()))
-        }
-        _ => None,
-    };
-    let users: BTreeMap<_, _> = section.windows(3).filter_map(user).collect();
-    if users.is_empty() {
-        return Err(
-            "its section `Server` has no option user_NAME=\"password\"; Kerberos is not supported"
-                .to_owned(),
-        );
-    }
-    Ok(users)
-}
-
-#[derive(PartialEq, Eq)]
-enum Token {
-    Word(String),
-    Sign(char),
-}
-
-fn tokens(mut text: &str) -> Result<Vec<Token>, String> {
-    let mut tokens = Vec::new();
-    loop {
-        text = text.trim_start();
-        let Some(first) = text.chars().next() else { return Ok(tokens) };
-        text = if let Some(comment) = text.strip_prefix("/*") {
-            comment.split_once("*/").ok_or("unterminated comment")?.1
-        } else if text.starts_with("//") {
-            text.split_once('\n').unwrap_or_default().1
-        } else if "{};=".contains(first) {
-            tokens.push(Token::Sign(first));
-            &text[1..]
-        } else if "\"'".contains(first) {
-            let mut word = String::new();
-            let mut rest = text[1..].chars();
-            loop {
-                match rest.next().ok_or("unterminated string")? {
-                    '\\' => word.extend(rest.next()),
-                    c if c == first => break,
-                    c => word.push(c),
-                }
-            }
-            tokens.push(Token::Word(word));
-            rest.as_str()
-        } else {
-            let end =
-                text.find(|c: char| c.is_whitespace() || "{};=".contains(c)).unwrap_or(text.len());
-            tokens.push(Token::Word(text[..end].to_owned()));
-            &text[end..]
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -293,22 +226,5 @@ mod tests {
     fn a_subject_that_has_lost_characters_is_rejected() {
         assert!(x509_subject("CN=J\u{f6}rg").is_ok());
         assert!(x509_subject("CN=J\u{fffd}rg").is_err());
-    }
-
-    #[test]
-    fn jaas_users_are_read_from_the_server_section_only() {
-        let jaas = r#"QuorumServer { x.DigestLoginModule required user_peer="a"; };
-            Server { x.DigestLoginModule required
-                // user_former="b"
-                /* user_other="c" */ user_ann = "d;}\"//" user_bob=e; };
-            Client { x.DigestLoginModule required user_late="f"; };"#;
-        let users = [("ann", "d;}\"//"), ("bob", "e")]
-            .map(|(name, password)| (name.to_owned(), password.to_owned()));
-        assert_eq!(sasl_users(jaas), Ok(users.into()));
-        for bad in
-            ["", "Server { x.Krb5LoginModule required useKeyTab=true; };", "Server { user_a=\"b"]
-        {
-            assert!(sasl_users(bad).is_err(), "{bad}");
-        }
     }
 }

@@ -422,7 +422,7 @@ impl ServeArguments {
             ),
             listen_zookeeper_urls: self.zookeeper.listen_zookeeper_urls.0.clone(),
             advertise_zookeeper_url: self.zookeeper.advertise_zookeeper_url.clone(),
-            zookeeper: self.zookeeper.options(),
+            zookeeper: self.zookeeper.options().map_err(ConfigError::Jaas)?,
             imitates_next_release: tenure_server::imitates_next_release(),
             steps_down_at_stall: true,
             backup: self.backup.config().map_err(ConfigError::Backup)?,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use tenure_zookeeper::{Address, ClientAuth, Options, Scheme};
+use tenure_zookeeper::{Address, ClientAuth, JaasError, JaasFile, Options, Scheme};
 
 /// The flags of `serve` that configure the ZooKeeper front end.
 #[derive(Clone, Debug, Args)]
@@ -69,9 +69,13 @@ pub(super) struct ZooKeeperArguments {
     /// SHA-512, SHA3-256, SHA3-384 or SHA3-512
     #[arg(long, value_name = "NAME", default_value = "SHA-1")]
     zookeeper_digest_algorithm: tenure_zookeeper::DigestAlgorithm,
-    /// A JAAS file whose section Server lists the users of SASL DIGEST-MD5
-    #[arg(long, value_name = "FILE", value_parser = sasl_users)]
-    zookeeper_jaas_file: Option<SaslUsers>,
+    /// A JAAS file that lists the users of SASL DIGEST-MD5. In a password, ${NAME} stands for an
+    /// environment variable
+    #[arg(long, value_name = "FILE", value_parser = jaas_file)]
+    zookeeper_jaas_file: Option<JaasFile>,
+    /// The section of the JAAS file that lists the users, as zookeeper.sasl.serverconfig
+    #[arg(long, value_name = "NAME", default_value = "Server")]
+    zookeeper_jaas_section: String,
     /// The digest id that passes every ACL check: USER:BASE64(HASH(USER:PASSWORD))
     #[arg(long, value_name = "ID", value_parser = tenure_zookeeper::super_digest)]
     zookeeper_super_digest: Option<String>,
@@ -97,15 +101,6 @@ pub(super) struct ZooKeeperArguments {
 
 #[derive(Clone, Debug)]
 pub(super) struct Addresses(pub(super) Vec<Address>);
-
-#[derive(Clone)]
-struct SaslUsers(BTreeMap<String, String>);
-
-impl std::fmt::Debug for SaslUsers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
-    }
-}
 
 fn addresses(text: &str) -> Result<Addresses, String> {
     text.split(',')
@@ -133,14 +128,19 @@ fn scheme(name: &str) -> Result<Scheme, &'static str> {
     scheme.ok_or("expected sasl, x509, digest or ip")
 }
 
-fn sasl_users(path: &str) -> Result<SaslUsers, String> {
-    tenure_zookeeper::sasl_users(&std::fs::read_to_string(path).map_err(|error| error.to_string())?)
-        .map(SaslUsers)
+fn jaas_file(path: &str) -> Result<JaasFile, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    JaasFile::parse(&text).map_err(|error| error.to_string())
 }
 
 impl ZooKeeperArguments {
-    pub(super) fn options(&self) -> Options {
-        Options {
+    fn sasl_users(&self) -> Result<BTreeMap<String, String>, JaasError> {
+        let Some(file) = &self.zookeeper_jaas_file else { return Ok(BTreeMap::new()) };
+        file.sasl_users(&self.zookeeper_jaas_section, |name| std::env::var(name).ok())
+    }
+
+    pub(super) fn options(&self) -> Result<Options, JaasError> {
+        Ok(Options {
             min_session_timeout_ms: self.zookeeper_min_session_timeout as u32,
             max_session_timeout_ms: self.zookeeper_max_session_timeout as u32,
             max_request_bytes: self.zookeeper_max_request_bytes as usize,
@@ -149,7 +149,7 @@ impl ZooKeeperArguments {
             enforce_quota: self.zookeeper_enforce_quota,
             skip_acl: self.zookeeper_skip_acl,
             digest_algorithm: self.zookeeper_digest_algorithm,
-            sasl_users: self.zookeeper_jaas_file.clone().map(|users| users.0).unwrap_or_default(),
+            sasl_users: self.sasl_users()?,
             super_digest: self.zookeeper_super_digest.clone(),
             super_users: self.zookeeper_super_user.clone(),
             x509_super_user: self.zookeeper_x509_super_user.clone(),
@@ -162,6 +162,6 @@ impl ZooKeeperArguments {
                 .map(|word| word.trim().to_owned())
                 .collect(),
             ..Options::default()
-        }
+        })
     }
 }

@@ -71,7 +71,7 @@ public class Member extends ServerCnxnFactory {
         if (entries == null) return null;
         var users = Arrays.stream(entries).flatMap(entry -> entry.getOptions().entrySet().stream())
             .filter(option -> option.getKey().startsWith("user_"))
-            .map(option -> option.getKey() + "=\"" + option.getValue() + "\"").collect(Collectors.joining(" "));
+            .map(option -> "\"" + option.getKey() + "\"=\"" + option.getValue() + "\"").collect(Collectors.joining(" "));
         return users.isEmpty() ? null : Files.writeString(file, "Server { DigestLoginModule required " + users + "; };");
     }
 
