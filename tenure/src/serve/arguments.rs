@@ -316,7 +316,14 @@ impl Parser<'_> {
     }
 
     fn no_flag(&mut self, word: &str) -> clap::Error {
-        self.error(ErrorKind::UnknownArgument, &format!("{word:?} is not a valid flag"))
+        let message = match word {
+            "gateway" | "grpc-proxy" => format!(
+                "Tenure does not have etcd's subcommand {word}: run it with etcd's own binary, \
+                 which works in front of Tenure"
+            ),
+            _ => format!("{word:?} is not a valid flag"),
+        };
+        self.error(ErrorKind::UnknownArgument, &message)
     }
 
     fn error(&mut self, kind: ErrorKind, message: &str) -> clap::Error {
@@ -504,6 +511,8 @@ mod tests {
         for (words, text) in [
             ("--frob", "flag provided but not defined: -frob"),
             ("serve", "\"serve\" is not a valid flag"),
+            ("grpc-proxy start", "does not have etcd's subcommand grpc-proxy"),
+            ("gateway start --endpoints a", "does not have etcd's subcommand gateway"),
             ("--name a b", "\"b\" is not a valid flag"),
             ("-", "\"-\" is not a valid flag"),
             ("-- x", "\"x\" is not a valid flag"),

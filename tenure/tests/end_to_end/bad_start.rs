@@ -38,6 +38,7 @@ fn invalid_flags_are_named_in_the_error() {
     for (flags, said) in [
         (&["--frobnicate"][..], "flag provided but not defined: -frobnicate"),
         (&["positional"], "\"positional\" is not a valid flag"),
+        (&["grpc-proxy", "start"], "Tenure does not have etcd's subcommand grpc-proxy"),
         (&["--name"], "flag needs an argument: --name"),
         (
             &["--memory-mlock"],
