@@ -99,8 +99,13 @@ def test_greedy_clients_starve_no_other(sandbox, quick, arguments, flags):
     check_served(seconds, light, heavy)
 
 
-def test_a_paused_follower_starves_no_client(sandbox, quick):
-    """A follower is paused for 1.5 s, while the members get more large puts than they can serve."""
+@pytest.mark.parametrize("pause_seconds", [1.5, 2.5])
+def test_a_paused_follower_starves_no_client(sandbox, quick, pause_seconds):
+    """A follower is paused, while the members get more large puts than they can serve.
+
+    After the shorter pause it often catches up from the log. After the longer one it needs a
+    snapshot, which must be transferred faster than the log grows.
+    """
     seconds = 8 if quick else 30
     cluster = Cluster(sandbox, 3, COMPACTION).start()
     leader, follower = cluster.leader(), cluster.followers()[-1]
@@ -110,7 +115,7 @@ def test_a_paused_follower_starves_no_client(sandbox, quick):
         light = start_light_load(cluster, seconds, "--clients=90 --key-space=1")
         time.sleep(4)
         follower.process.send_signal(signal.SIGSTOP)
-        time.sleep(1.5)
+        time.sleep(pause_seconds)
         follower.process.send_signal(signal.SIGCONT)
         with repeating(lambda: print_lag(leader), interval=1):
             print(heavy.report() + light.report())

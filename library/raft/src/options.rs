@@ -61,7 +61,8 @@ pub struct Options {
     pub max_backlog_bytes: usize,
     /// The maximum total size of the out-of-order appends that a follower buffers.
     pub max_out_of_order_bytes: usize,
-    /// The maximum size of a snapshot chunk.
+    /// The maximum size of a snapshot chunk. Chunks are smaller on slow links. Only one is read
+    /// at a time, so this size limits the rate of a transfer from a leader whose disk is busy.
     pub snapshot_chunk_bytes: usize,
     /// The maximum number of linearizable reads that wait for the leader to confirm its leadership.
     pub max_waiting_reads: usize,
@@ -99,7 +100,7 @@ impl Default for Options {
             max_recent_bytes: 32 << 20,
             max_backlog_bytes: 128 << 20,
             max_out_of_order_bytes: 4 << 20,
-            snapshot_chunk_bytes: 256 << 10,
+            snapshot_chunk_bytes: 4 << 20,
             max_waiting_reads: 1 << 16,
             min_term: crate::Term(0),
             plausible_term: crate::Term(0),

@@ -128,7 +128,7 @@ pub struct Options {
     /// The maximum size of the log that is kept for a reachable follower that needs more entries
     /// than `catch_up_entries` keeps, in bytes.
     ///
-    /// This part of the log is also limited to twice the size of the state, or to
+    /// This part of the log is also limited to four times the size of the state, or to
     /// `checkpoint_bytes` if that is more. A follower that is receiving a checkpoint needs the log
     /// after that checkpoint. Without that log, the follower would never catch up if a transfer
     /// takes longer than the time between two checkpoints.
@@ -160,9 +160,12 @@ impl Options {
     }
 
     /// Returns the maximum size of the log that is held for a lagging follower, given the size of
-    /// the state. Sending more log than this would take longer than sending a snapshot.
+    /// the state. Beyond this size, a snapshot is the faster way to catch up.
+    ///
+    /// Under heavy writes, a snapshot itself leaves the follower about twice the state's size
+    /// behind. The limit must be well above that, or one snapshot would follow another.
     pub(crate) fn held_log_bytes(&self, state_bytes: u64) -> u64 {
-        state_bytes.saturating_mul(2).max(self.checkpoint_bytes).min(self.max_held_log_bytes)
+        state_bytes.saturating_mul(4).max(self.checkpoint_bytes).min(self.max_held_log_bytes)
     }
 }
 
