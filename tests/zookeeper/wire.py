@@ -50,6 +50,7 @@ SEQUENTIAL_WITH_TTL = 6
 # Error codes.
 MARSHALLING_ERROR = -5
 NO_NODE = -101
+NOT_READ_ONLY = -119
 NO_AUTH = -102
 
 # An entry of an ACL has the permissions, a scheme and an id.
@@ -155,7 +156,16 @@ class Reader:
 
 
 class Session:
-    def __init__(self, address, timeout_ms=40000, resumes=None, last_zxid=0, wait_s=30, tls=None):
+    def __init__(
+        self,
+        address,
+        timeout_ms=40000,
+        resumes=None,
+        last_zxid=0,
+        wait_s=30,
+        tls=None,
+        read_only=False,
+    ):
         host, port = address.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout=wait_s)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -164,10 +174,11 @@ class Session:
         self.input, self.opcodes, self.xid = self.socket.makefile("rb"), {-2: PING}, 0
         session, password = (resumes.id, resumes.password) if resumes else (0, bytes(16))
         self.socket.sendall(
-            encode(encode(0, Long(last_zxid), timeout_ms, Long(session), password, False))
+            encode(encode(0, Long(last_zxid), timeout_ms, Long(session), password, read_only))
         )
         reader = self.frame()
         (_, self.timeout_ms, self.id), self.password = reader.take("iiq"), reader.buffer()
+        self.is_read_only = reader.take("?")
 
     def frame(self):
         if len(length := self.input.read(4)) < 4:

@@ -83,6 +83,9 @@ pub struct Options {
     pub max_request_bytes: usize,
     /// Whether reads are linearizable, as if each followed a `sync`.
     pub linearizable_reads: bool,
+    /// Whether a member without a leader serves reads to the clients that accept a read-only
+    /// session, like ZooKeeper's `readonlymode.enabled`.
+    pub read_only_mode: bool,
     /// Whether the writes of this member's clients are checked against the quotas below
     /// `/zookeeper/quota`, like ZooKeeper's `enforceQuota`.
     pub enforce_quota: bool,
@@ -121,6 +124,7 @@ impl Default for Options {
             max_session_timeout_ms: 40_000,
             max_request_bytes: 0xf_ffff,
             linearizable_reads: false,
+            read_only_mode: false,
             enforce_quota: false,
             max_client_connections: 0,
             skip_acl: false,
@@ -139,9 +143,12 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Whether a four-letter word is allowed. ZooKeeper's own scripts always need `srvr`.
+    /// Whether a four-letter word is allowed. ZooKeeper's own scripts always need `srvr`, and a
+    /// client with a read-only session looks for a quorum with `isro`.
     pub(crate) fn allows_word(&self, word: &str) -> bool {
-        word == "srvr" || self.allowed_words.iter().any(|allowed| allowed == word || allowed == "*")
+        word == "srvr"
+            || word == "isro" && self.read_only_mode
+            || self.allowed_words.iter().any(|allowed| allowed == word || allowed == "*")
     }
 
     /// Whether clients can authenticate with `scheme` under these settings.

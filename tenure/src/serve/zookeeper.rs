@@ -8,6 +8,7 @@ use tenure_zookeeper::{Address, ClientAuth, JaasError, JaasFile, Options, Scheme
 /// The flags of `serve` that configure the ZooKeeper front end.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "ZooKeeper")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct ZooKeeperArguments {
     /// Where to listen for ZooKeeper's clients, separated by commas: tcp://HOST:PORT, or
     /// tls://HOST:PORT with the certificates of the client port. An address that is listed with
@@ -49,6 +50,10 @@ pub(super) struct ZooKeeperArguments {
     /// Serve every read as if it followed a sync
     #[arg(long)]
     zookeeper_linearizable_reads: bool,
+    /// While this member has no leader, serve stale reads to the clients that accept a read-only
+    /// session, as readonlymode.enabled
+    #[arg(long)]
+    zookeeper_read_only_mode: bool,
     /// Reject writes beyond the hard limits that zkCli's setquota has set, and log those beyond the
     /// soft limits, as enforceQuota. Set it on all members
     #[arg(long)]
@@ -146,6 +151,7 @@ impl ZooKeeperArguments {
             max_request_bytes: self.zookeeper_max_request_bytes as usize,
             linearizable_reads: self.zookeeper_linearizable_reads,
             max_client_connections: self.zookeeper_max_client_connections,
+            read_only_mode: self.zookeeper_read_only_mode,
             enforce_quota: self.zookeeper_enforce_quota,
             skip_acl: self.zookeeper_skip_acl,
             digest_algorithm: self.zookeeper_digest_algorithm,

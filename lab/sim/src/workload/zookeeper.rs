@@ -97,6 +97,8 @@ pub(crate) struct ZooKeeperClient {
     pub(crate) quota_random: Option<Random>,
     /// Whether the client sometimes sets empty data, which needs no space.
     pub(crate) empties_znodes: bool,
+    /// Whether the client accepts a read-only session from a member without a leader.
+    pub(crate) accepts_read_only: bool,
 }
 
 impl ZooKeeperClient {
@@ -113,6 +115,7 @@ impl ZooKeeperClient {
             random,
             quota_random: None,
             empties_znodes: false,
+            accepts_read_only: false,
         }
     }
 
@@ -132,6 +135,10 @@ impl ZooKeeperClient {
     /// Opens a connection, and returns its handshake.
     pub(crate) fn connect(&mut self, id: u64, now_us: u64) -> Frame {
         self.link = Some(Link { id, is_open: false, heard_us: now_us, in_flight: 0 });
+        // Only a client that has given up its session can get a read-only one.
+        if self.accepts_read_only && self.random.chance(CERTAIN_PPM / 4) {
+            (self.session, self.watches) = Default::default();
+        }
         let (session, password) =
             self.session.unwrap_or((0, u128::from(self.random.next_u64()).to_le_bytes()));
         Frame::Connect(Connect {

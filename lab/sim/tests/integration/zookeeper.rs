@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use tenure_kv::zookeeper::{Output, Response};
+use tenure_kv::zookeeper::{Output, Request, Response};
 use tenure_sim::{Activity, Intervention, Observation, Plan, Rule, Run, Traffic, ZooKeeperAction};
 use tenure_store::znodes::Code;
 
@@ -107,5 +107,36 @@ fn quotas_reject_writes_and_report_their_usage_under_faults() {
         }));
         finish(run);
         seen.borrow().len() == 3
+    });
+}
+
+#[test]
+fn read_only_sessions_read_and_are_handed_back_under_faults() {
+    search("a read-only client that reads, is refused a write, and writes later", |seed| {
+        let mut run = Run::new(Plan { zookeeper_clients: 8, ..Plan::typical(seed) });
+        // The number of these three steps that each client has taken.
+        let steps = Rc::new(RefCell::new([0; 8]));
+        let listener = Rc::clone(&steps);
+        let mut read_only = BTreeSet::new();
+        run.listen(Box::new(move |_, observation| {
+            let &Observation::Workload(Activity::ZooKeeper { client, connection, traffic, .. }) =
+                observation
+            else {
+                return;
+            };
+            let Traffic::Received(Output::Response { tag, result, .. }) = traffic else { return };
+            let step = &mut listener.borrow_mut()[client];
+            match (*step, tag, result) {
+                (0 | 1, _, Err(Code::NotReadOnly)) => {
+                    read_only.insert(connection);
+                    *step = 1;
+                }
+                (1, _, Ok(Response::Node(_))) if read_only.contains(&connection) => *step = 2,
+                (2, Request::Write(_), Ok(Response::Node(_))) => *step = 3,
+                _ => {}
+            }
+        }));
+        finish(run);
+        steps.borrow().contains(&3)
     });
 }

@@ -17,6 +17,7 @@
 //! period after the last renewal, and otherwise goes through the log. A client that gets a response
 //! therefore has a whole timeout left, and a partitioned member stops responding, even to pings.
 //! While the disks stall, a [`Renewal`] gives the same guarantee without a disk write.
+//! Only a [read-only session](Processor::connect_read_only) needs no renewal.
 
 mod ancestors;
 mod event_log;

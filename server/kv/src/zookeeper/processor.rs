@@ -3,6 +3,7 @@
 mod events;
 mod pings;
 mod queue;
+mod read_only;
 mod renewal;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,6 +17,7 @@ use tenure_store::znodes::{
 };
 
 use self::queue::NextBatch;
+use self::read_only::ReadOnlyMode;
 pub use self::renewal::Renewal;
 use super::event_log::{Backlog, EventLog};
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
@@ -68,6 +70,7 @@ struct InFlight {
 struct Connection<T> {
     /// The connection's session; `None` during the handshake.
     session: Option<Session>,
+    is_read_only: bool,
     identities: Arc<[Identity]>,
     queue: VecDeque<Pending<T>>,
     queued_bytes: usize,
@@ -146,6 +149,7 @@ pub struct Processor<T> {
     slow_watchers: Vec<u64>,
     linearizable_reads: bool,
     quota_mode: QuotaMode,
+    read_only: ReadOnlyMode,
 }
 
 impl<T> Processor<T> {
@@ -164,6 +168,7 @@ impl<T> Processor<T> {
             slow_watchers: Vec::new(),
             linearizable_reads,
             quota_mode: QuotaMode::Counted,
+            read_only: ReadOnlyMode::default(),
         }
     }
 
@@ -241,25 +246,8 @@ impl<T> Processor<T> {
     ) -> TreeCommand {
         let handshake =
             InFlight { requests: 0, deferred_reads: 0, since: now, time_ms: 0, has_writes: true };
-        let connection = Connection {
-            session: None,
-            identities,
-            queue: VecDeque::new(),
-            queued_bytes: 0,
-            max_batch_bytes: MAX_BATCH_BYTES,
-            in_flight: Some(handshake),
-            synced_reads: 0,
-            renewed_at: now,
-            ping_due: None,
-            interrupted_at: None,
-            output: VecDeque::new(),
-            output_bytes: 0,
-            pinned: Default::default(),
-            backlog: Backlog::default(),
-            event_steps: 0,
-            has_skipped_events: false,
-            is_closed: false,
-        };
+        let connection =
+            Connection { in_flight: Some(handshake), ..Connection::new(now, identities) };
         self.connections.insert(connect.connection, connection);
         TreeCommand::Connect(connect)
     }
@@ -303,6 +291,10 @@ impl<T> Processor<T> {
     /// wall-clock time in milliseconds.
     pub fn poll(&mut self, id: u64, now: Time, time_ms: i64) -> Option<(TreeCommand, usize)> {
         let connection = self.connections.get_mut(&id).filter(|it| !it.is_closed)?;
+        if connection.is_read_only {
+            self.poll_read_only(id, now);
+            return None;
+        }
         let session = connection.session?;
         let age_us = now.since_us(connection.renewed_at);
         let grace_us = grace_us(session.timeout_ms);
@@ -447,7 +439,7 @@ impl<T> Processor<T> {
         connection.interrupted_at = None;
         connection.queue = VecDeque::new();
         connection.queued_bytes = 0;
-        if let Some(session) = connection.session {
+        if let Some(session) = connection.session.filter(|_| !connection.is_read_only) {
             self.by_session.remove(&session.id);
         }
         self.release_watches(id);
@@ -501,7 +493,9 @@ impl<T> Processor<T> {
     fn check_continuity(&mut self, reached: i64, next: i64) {
         if reached != next {
             self.assign_events();
-            for id in self.by_session.values().copied().collect::<Vec<_>>() {
+            let with_session = self.connections.iter().filter(|(_, it)| it.session.is_some());
+            let ids: Vec<u64> = with_session.map(|(&id, _)| id).collect();
+            for id in ids {
                 self.close(id);
             }
         }

@@ -28,10 +28,12 @@ pub(super) async fn respond(server: &Arc<Server>, word: [u8; 4]) -> Option<Strin
     if !server.options.allows_word(word) {
         return Some(format!("{word} is not executed because it is not in the whitelist.\n"));
     }
-    let is_serving = server.service.leadership().borrow().is_available();
+    let is_read_only = server.is_read_only();
+    let is_serving = is_read_only || server.service.leadership().borrow().is_available();
     let failed = |error| format!("{word} is not executed: {error}\n");
     Some(match word {
         "ruok" => "imok".to_owned(),
+        "isro" if is_read_only => "ro".to_owned(),
         "isro" => if is_serving { "rw" } else { "null" }.to_owned(),
         "envi" => {
             format!("Environment:\nzookeeper.version={VERSION}\nos.name={}\n", std::env::consts::OS)

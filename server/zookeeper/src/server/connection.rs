@@ -1,6 +1,7 @@
 //! Serves one client connection: reads requests, writes responses and events, and keeps at most one
 //! proposal in flight.
 
+mod handshake;
 mod input;
 mod output;
 
@@ -18,7 +19,6 @@ use tenure_net::tls::Stream;
 use tenure_service::Error;
 use tenure_service::admission::connections::{Accepted, FIRST_BYTES_TIMEOUT};
 use tenure_service::admission::memory_budget::{Client, Reservation};
-use tenure_store::znodes::{Connect, Password};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -51,15 +51,6 @@ const STALL: Duration = Duration::from_secs(1);
 const TIME_SLICE: Duration = Duration::from_millis(1);
 /// The time that a closing connection is given to deliver its last frames.
 const LINGER: Duration = Duration::from_secs(2);
-/// Maximum time that a handshake waits for a leader. Most elections end within this time. Waiting
-/// is better than rejecting, because a client that every member has rejected backs off for a
-/// second.
-const ELECTION_WAIT: Duration = Duration::from_millis(200);
-/// The lag from which a member takes no new connections. It is half of the shortest usual session.
-const MAX_LAG: Duration = Duration::from_secs(2);
-/// Minimum timeout of a handshake. The timeout is otherwise a third of the session timeout, which
-/// leaves the client time to try another member.
-const MIN_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Proposal = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
@@ -220,19 +211,12 @@ impl Connection {
     }
 
     async fn run(&mut self, handshake: &Handshake, stream: &mut Stream) -> io::Result<()> {
-        // Without a leader the connection is closed, and the client tries the next server. A
-        // proposal would wait, and might later take the session back from that server.
-        let mut leadership = self.server.service.leadership().clone();
-        let has_leader = leadership.wait_for(|now| now.leader_id.is_some() && now.lag < MAX_LAG);
-        if timeout(ELECTION_WAIT, has_leader).await.is_err() {
-            return Err(io::Error::other("there is no leader"));
-        }
-        self.connect(handshake);
+        let is_read_only = self.open_session(handshake).await?;
         let (mut reader, mut writer) = tokio::io::split(stream);
         loop {
             let started = Instant::now();
             let usage = self.exchange();
-            self.encode(handshake.has_read_only_flag).await?;
+            self.encode(handshake.accepts_read_only.map(|_| is_read_only)).await?;
             if started.elapsed() > TIME_SLICE {
                 tokio::task::yield_now().await;
             }
@@ -312,29 +296,6 @@ impl Connection {
         while !self.server.lock().processor.release_watches(self.id) {
             tokio::task::yield_now().await;
         }
-    }
-
-    fn connect(&mut self, handshake: &Handshake) {
-        let &Handshake { last_zxid, timeout_ms, session, .. } = handshake;
-        self.records.begin_handshake(session);
-        let options = &self.server.options;
-        let timeout_ms = (timeout_ms.max(0) as u32)
-            .clamp(options.min_session_timeout_ms, options.max_session_timeout_ms);
-        // A new session gets a random password. So does a handshake with a malformed password,
-        // which then certainly does not match.
-        let password = match Password::try_from(&handshake.password[..]) {
-            Ok(given) if session != 0 => given,
-            _ => self.server.service.host().random_bytes(),
-        };
-        let connect = Connect { connection: self.id, last_zxid, timeout_ms, session, password };
-        let command = self.server.lock().processor.connect(
-            self.server.now(),
-            connect,
-            self.auth.identities().clone(),
-        );
-        let limit = Duration::from_millis((timeout_ms / 3).into()).max(MIN_HANDSHAKE_TIMEOUT);
-        let proposal = timeout(limit, propose(self.server.service.clone(), command, None));
-        self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
     }
 
     /// Passes newly received requests to the member's request processor, collects the responses and

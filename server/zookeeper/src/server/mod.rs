@@ -69,7 +69,7 @@ pub fn serve(
     }
     spawn(Box::pin(warn_of_auth(service.clone())));
     spawn(Box::pin(server.clone().renew_overdue()));
-    spawn(Box::pin(server.clone().time_elections()));
+    spawn(Box::pin(server.clone().follow_elections()));
     spawn(Box::pin(server.clone().drain()));
     tasks.spawn(server.follow(updates));
 }

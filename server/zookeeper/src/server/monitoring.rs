@@ -24,6 +24,9 @@ const MAX_QUOTAS: usize = 100_000;
 
 /// Returns the member's role, in ZooKeeper's terms.
 pub(super) fn mode(server: &Server) -> &'static str {
+    if server.is_read_only() {
+        return "read-only";
+    }
     let leadership = *server.service.leadership().borrow();
     match (leadership.is_leader, leadership.is_learner) {
         (true, _) if server.service.member().members().len() == 1 => "standalone",
@@ -49,7 +52,7 @@ pub(super) async fn report(server: &Server) -> String {
     let mut report = Report(String::new());
     report.put("version", VERSION);
     report.put("server_state", mode);
-    if mode != "standalone" {
+    if !["standalone", "read-only"].contains(&mode) {
         report.put_peer(server, mode);
     }
     report.put_clients(server, &statistics);

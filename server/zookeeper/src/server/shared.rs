@@ -35,6 +35,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which a draining member checks whether it reaches a quorum.
 const DRAIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time without a leader after which read-only mode begins, as in ZooKeeper.
+const READ_ONLY_DELAY_US: u64 = 2_000_000;
 
 pub(super) struct Server {
     pub(super) service: Service,
@@ -183,6 +185,9 @@ impl Server {
     pub(super) fn new(service: Service, options: Options, port: u16) -> Server {
         let mut processor = Processor::new(Tree::default(), options.linearizable_reads);
         processor.enforce_quotas(options.enforce_quota);
+        if options.read_only_mode {
+            processor.enable_read_only_mode(READ_ONLY_DELAY_US);
+        }
         let (peers, last_id, statistics, refusals, excesses, slow_watchers) = Default::default();
         let state = Mutex::new(State {
             processor,
@@ -242,15 +247,27 @@ impl Server {
         });
     }
 
-    /// Records how long each election takes, and when it ends. Runs until the member stops.
-    pub(super) async fn time_elections(self: Arc<Self>) {
+    /// Whether the member is in read-only mode.
+    pub(super) fn is_read_only(&self) -> bool {
+        self.lock().processor.is_in_read_only_mode(self.now())
+    }
+
+    /// Tells the request processor whether there is a leader, and records how long each election
+    /// takes. Runs until the member stops.
+    pub(super) async fn follow_elections(self: Arc<Self>) {
         let mut leadership = self.service.leadership().clone();
         loop {
             let began = Instant::now();
+            self.lock().processor.set_has_leader(self.now(), false);
             let elected =
                 leadership.wait_for(|now| now.leader_id.is_some()).await.map(|now| now.term);
             let Ok(term) = elected else { return };
-            self.lock().statistics.on_elected(began);
+            {
+                let mut state = self.lock();
+                state.statistics.on_elected(began);
+                state.processor.set_has_leader(self.now(), true);
+                state.wake();
+            }
             let ended = leadership.wait_for(|now| now.leader_id.is_none() || now.term != term);
             if ended.await.is_err() {
                 return;
@@ -332,25 +349,30 @@ impl Server {
             () = drained => {}
             () = follow => {}
         }
-        self.close_all();
+        self.close_connections(true);
     }
 
-    /// Closes all connections while the member drains, so that their clients move to other members.
+    /// Closes the connections while the member drains, so that their clients move to other members.
     /// They stay open if a quorum responds but commits nothing, as when the disks stall (ADR 44).
+    /// Read-only connections always stay open.
     pub(super) async fn drain(self: Arc<Self>) {
         loop {
             self.service.fitness().becomes_unfit().await;
             let is_lagging = self.service.leadership().borrow().is_lagging;
             if is_lagging || self.service.reaches_quorum().await == Ok(false) {
-                self.close_all();
+                self.close_connections(false);
             }
             tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
         }
     }
 
-    fn close_all(&self) {
+    fn close_connections(&self, includes_read_only: bool) {
         let state = &mut *self.lock();
-        state.peers.keys().for_each(|&id| state.processor.close(id));
+        for &id in state.peers.keys() {
+            if includes_read_only || !state.processor.is_read_only(id) {
+                state.processor.close(id);
+            }
+        }
         state.wake();
     }
 }

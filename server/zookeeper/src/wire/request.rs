@@ -23,9 +23,9 @@ pub(crate) struct Handshake {
     pub(crate) timeout_ms: i32,
     pub(crate) session: i64,
     pub(crate) password: Bytes,
-    /// Whether the handshake ends with the read-only flag. Older clients do not send the flag, and
+    /// Whether the client accepts a read-only session. Older clients do not send this flag, and
     /// expect none in the response.
-    pub(crate) has_read_only_flag: bool,
+    pub(crate) accepts_read_only: Option<bool>,
 }
 
 impl Handshake {
@@ -41,7 +41,7 @@ impl Handshake {
             timeout_ms,
             session,
             password,
-            has_read_only_flag: reader.boolean().is_some(),
+            accepts_read_only: reader.boolean(),
         })
     }
 }

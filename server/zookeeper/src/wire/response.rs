@@ -14,13 +14,17 @@ const PART_BYTES: usize = 256 << 10;
 
 /// Appends the response to a handshake. If `session` is `None`, the response says that the client's
 /// session has expired.
-pub(crate) fn put_handshake(session: Option<Session>, has_read_only_flag: bool, out: &mut Vec<u8>) {
+pub(crate) fn put_handshake(
+    session: Option<Session>,
+    is_read_only: Option<bool>,
+    out: &mut Vec<u8>,
+) {
     put_frame(out, |out| {
         out.put_i32(0);
         out.put_u32(session.map_or(0, |session| session.timeout_ms));
         out.put_i64(session.map_or(0, |session| session.id));
         put_bytes(&session.and_then(|session| session.password).unwrap_or_default(), out);
-        out.extend(has_read_only_flag.then_some(0));
+        out.extend(is_read_only.map(u8::from));
     });
 }
 

@@ -65,7 +65,7 @@ fn the_read_only_flag_of_a_handshake_is_optional() {
         let handshake = Handshake::decode([&old, flag].concat().into()).expect("it is complete");
         assert_eq!((handshake.last_zxid, handshake.timeout_ms, handshake.session), (9, 6_000, 5));
         assert_eq!(
-            (&handshake.password[..], handshake.has_read_only_flag),
+            (&handshake.password[..], handshake.accepts_read_only.is_some()),
             (&[7; 16][..], !flag.is_empty())
         );
     }

@@ -2,8 +2,11 @@
 //! a read sees the session's earlier writes and none of its later ones, a watch event precedes
 //! every response that shows the change, the zxid never decreases, and the session does not expire
 //! within its timeout after any request that got a response.
+//!
+//! A read-only session has the same guarantees of order, executes nothing, and is never given to a
+//! client that resumes a replicated session.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tenure_kv::KvReplica;
 use tenure_kv::zookeeper::{Output, Read, Request, Response};
@@ -37,6 +40,8 @@ struct Connection {
     /// refusal.
     handshake: Option<Result<(i64, i64), Refusal>>,
     session: Option<Session>,
+    /// Whether the session began without a committed handshake.
+    is_read_only: bool,
     sent: VecDeque<Sent>,
     /// The writes that the client has sent and the checker's reference model has not executed yet.
     unexecuted: VecDeque<Write>,
@@ -58,6 +63,8 @@ pub(crate) struct Connections {
     /// The model's zxid after each committed znode command, by log index.
     zxids: BTreeMap<u64, i64>,
     by_id: BTreeMap<u64, Connection>,
+    /// The ids of all sessions whose handshakes were committed.
+    replicated: BTreeSet<i64>,
     /// The last zxid that each client has received.
     seen: BTreeMap<usize, i64>,
     /// The time until which each session must not expire, by session id.
@@ -125,6 +132,7 @@ impl Connections {
                     .model
                     .connect(*connect, time_us)
                     .map(|session| (session, self.model.zxid()));
+                self.replicated.extend(result.ok().map(|(session, _)| session));
                 let before =
                     self.by_id.entry(connect.connection).or_default().handshake.replace(result);
                 judge.require(Rule::SessionOrder, before.is_none(), || {
@@ -152,6 +160,9 @@ impl Connections {
 
     fn on_batch(&mut self, judge: &Judge, batch: &Batch, time_us: u64) -> CheckResult {
         let connection = self.by_id.entry(batch.connection).or_default();
+        judge.require(Rule::SessionOrder, !connection.is_read_only, || {
+            format!("{batch:?} is executed for a read-only session")
+        })?;
         let writes = batch.writes.iter().filter(|write| **write != Write::Barrier);
         for (write, zxid) in writes.zip(self.model.batch(batch, time_us)) {
             let next = connection.unexecuted.pop_front();
@@ -201,6 +212,15 @@ impl Connections {
                 if let Request::Write(write) = request {
                     connection.unexecuted.push_back(write.clone());
                 }
+            }
+            Traffic::Output(Output::Connected(Ok(session))) if connection.handshake.is_none() => {
+                judge.require(
+                    Rule::ZnodeResults,
+                    !self.replicated.contains(&session.id),
+                    || format!("#{id} resumes {session:?} without a committed handshake"),
+                )?;
+                connection.is_read_only = true;
+                connection.zxid = session.generation;
             }
             Traffic::Output(Output::Connected(result)) => {
                 let found = result.map(|session| (session.id, session.generation));
@@ -263,7 +283,7 @@ impl Connection {
         judge.require(Rule::ZxidNeverFalls, zxid >= self.zxid, || {
             format!("{}, after {}", what(), self.zxid)
         })?;
-        let is_write = matches!(request, Request::Write(_));
+        let is_write = matches!(request, Request::Write(_)) && !self.is_read_only;
         let next =
             if is_write { self.executed.pop_front() } else { self.executed.front().copied() };
         let is_in_order =
@@ -284,9 +304,11 @@ impl Connection {
         // Only a violation of the order, if that rule is off, shows an uncommitted zxid.
         let Some(transaction) = model.at(zxid) else { return Ok(at_us) };
         let is_right = match &request {
-            Request::Write(write) => {
-                *write == Write::Close || results_of(result) == transaction.results
+            Request::Write(Write::Close) => true,
+            Request::Write(_) | Request::Read(Read::Sync) if self.is_read_only => {
+                matches!(result, Err(Code::NotReadOnly))
             }
+            Request::Write(_) => results_of(result) == transaction.results,
             Request::Read(read) => {
                 due.extend(
                     self.watches
@@ -296,7 +318,7 @@ impl Connection {
                 );
                 let is_fresh =
                     matches!(read, Read::Sync) || is_linearizable && !matches!(read, Read::Ping);
-                if is_fresh {
+                if is_fresh && !self.is_read_only {
                     judge.require(Rule::SyncSeesAll, zxid >= committed, || {
                         format!("{}, and {committed} was committed before", what())
                     })?;

@@ -42,6 +42,7 @@ impl ZooKeeper {
     pub(crate) fn new(plan: &Plan) -> ZooKeeper {
         let mut random = Random::stream(plan.cluster.seed, "zookeeper clients");
         let mut for_quotas = Random::stream(plan.cluster.seed, "znode quotas");
+        let mut for_read_only = Random::stream(plan.cluster.seed, "read-only sessions");
         let client = |number| {
             let behavior = if number % 2 == 1 { Behavior::Idle } else { Behavior::Busy };
             let mut client = ZooKeeperClient::new(
@@ -51,6 +52,7 @@ impl ZooKeeper {
             );
             client.quota_random = plan.has_znode_quotas.then(|| for_quotas.split());
             client.empties_znodes = plan.has_tenant_admin;
+            client.accepts_read_only = for_read_only.below(3) == 0;
             (number, client)
         };
         ZooKeeper {
@@ -181,6 +183,8 @@ pub(crate) fn on_packet(world: &mut World, connection: u64, packet: Packet) {
 // ---- Members --------------------------------------------------------------------------------
 
 fn on_frame(world: &mut World, member: usize, connection: u64, frame: Frame) {
+    let ZooKeeper { clients, wires, .. } = &world.workload.zookeeper;
+    let accepts_read_only = clients[&wires[connection as usize].client].accepts_read_only;
     let it = &mut world.members[member];
     let now = it.clock.time_at(world.now_us);
     let Some(Process { replica, front_end, .. }) = it.process.as_deref_mut() else {
@@ -193,10 +197,15 @@ fn on_frame(world: &mut World, member: usize, connection: u64, frame: Frame) {
         );
         // The members' flags differ, and their states must not.
         processor.enforce_quotas(member % 3 != 1);
+        let election_timeout_us = world.workload.plan.cluster.replica.raft.election_timeout_us;
+        processor.enable_read_only_mode(election_timeout_us);
         let (notices, proposals, renewal, ready) = Default::default();
         ZooKeeperPort { processor, notices, proposals, renewal, ready }
     });
     match frame {
+        Frame::Connect(connect)
+            if accepts_read_only
+                && port.processor.connect_read_only(now, connect, Arc::new([])) => {}
         Frame::Connect(connect) => {
             let command =
                 Proposal(Command::Znodes(port.processor.connect(now, connect, Arc::new([]))));
@@ -247,6 +256,7 @@ pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
         std::mem::take(notices).iter().filter_map(Notice::get),
         replica.store().tree().clone(),
     );
+    processor.set_has_leader(now, replica.node().leader_id().is_some());
     let mut connections = processor.take_ready();
     connections.extend(ready.drain(..));
     let mut has_proposed = false;

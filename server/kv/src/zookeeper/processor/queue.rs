@@ -1,11 +1,13 @@
 //! Takes requests from a connection's queue: serves its reads, and batches its writes.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tenure_raft::Time;
-use tenure_store::znodes::{Access, Node, Tree, Write};
+use tenure_store::znodes::{Access, Identity, Node, Tree, Write};
 
-use super::{Connection, Pending};
+use super::{Connection, MAX_BATCH_BYTES, Pending};
+use crate::zookeeper::event_log::Backlog;
 use crate::zookeeper::reads::ReadContext;
 use crate::zookeeper::request::{Output, Read, Request};
 use crate::zookeeper::watches::Watches;
@@ -33,6 +35,30 @@ pub(super) struct NextBatch {
 }
 
 impl<T> Connection<T> {
+    /// Creates a connection without a session.
+    pub(super) fn new(now: Time, identities: Arc<[Identity]>) -> Connection<T> {
+        Connection {
+            session: None,
+            is_read_only: false,
+            identities,
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            max_batch_bytes: MAX_BATCH_BYTES,
+            in_flight: None,
+            synced_reads: 0,
+            renewed_at: now,
+            ping_due: None,
+            interrupted_at: None,
+            output: VecDeque::new(),
+            output_bytes: 0,
+            pinned: Default::default(),
+            backlog: Backlog::default(),
+            event_steps: 0,
+            has_skipped_events: false,
+            is_closed: false,
+        }
+    }
+
     /// Queues `output` behind the events below `position`.
     pub(super) fn send(&mut self, position: u64, output: Output<T>) {
         self.output_bytes += output.cost_bytes();

@@ -57,6 +57,8 @@ codes! {
     InvalidAcl = -114,
     /// Authentication has failed.
     AuthFailed = -115,
+    /// The request needs a quorum, and the session is read-only.
+    NotReadOnly = -119,
     /// The connection has no such watch.
     NoWatcher = -121,
     /// Reconfiguration is disabled: the membership is changed through etcd's API.

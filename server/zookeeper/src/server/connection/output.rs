@@ -110,7 +110,8 @@ impl Connection {
     }
 
     /// Encodes the next chunk of output, if the previous chunk has been sent.
-    pub(super) async fn encode(&mut self, has_read_only_flag: bool) -> io::Result<()> {
+    /// `is_read_only` is the flag for the response to the handshake, if the client expects one.
+    pub(super) async fn encode(&mut self, is_read_only: Option<bool>) -> io::Result<()> {
         let is_sent = self.out.is_empty();
         if is_sent {
             self.unfinished.take_if(|encoder| encoder.put_next(&mut self.out));
@@ -125,10 +126,10 @@ impl Connection {
             let start = self.out.len();
             match output {
                 Output::Connected(Ok(session)) => {
-                    put_handshake(Some(session), has_read_only_flag, &mut self.out);
+                    put_handshake(Some(session), is_read_only, &mut self.out);
                 }
                 Output::Connected(Err(Refusal::Expired)) => {
-                    put_handshake(None, has_read_only_flag, &mut self.out);
+                    put_handshake(None, is_read_only, &mut self.out);
                 }
                 // No response is sent: the client would conclude from it that its session has
                 // expired.
