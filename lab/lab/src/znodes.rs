@@ -7,7 +7,7 @@ use tenure_store::znodes::{Kind, Op, TreeCommand, Write};
 /// Returns the label of a log entry that contains `command`.
 pub(crate) fn entry(command: &TreeCommand) -> String {
     match command {
-        TreeCommand::Connect(_) => "connect".to_owned(),
+        TreeCommand::Connect(_) | TreeCommand::Claim(..) => "connect".to_owned(),
         TreeCommand::Batch(batch) => {
             batch.writes.iter().flat_map(Write::ops).next().map_or_else(|| "renew".to_owned(), op)
         }

@@ -279,7 +279,13 @@ impl Kv {
 impl StateMachine for Kv {
     type Command = Proposal;
     type Output = Written;
+    /// Level 2 adds the migration of ZooKeeper's sessions.
+    const FEATURE_LEVEL: u8 = 2;
     const STOPS_ON_DISAGREEMENT: bool = false;
+
+    fn command_level(Proposal(command): &Proposal) -> Option<u8> {
+        Some(if let Command::Znodes(command) = command { command.feature_level() } else { 1 })
+    }
 
     fn apply(&mut self, context: &mut Context<'_>, Proposal(command): &Proposal) -> Written {
         let execute = |kv: &mut Kv, index, is_awaited| {

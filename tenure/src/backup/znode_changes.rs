@@ -87,7 +87,7 @@ fn without_events(write: &Write, zxid: i64, author: &Rc<str>) -> Vec<ZnodeChange
         operation,
         path: path.to_vec(),
     };
-    if let Write::Import(ImportStep::Nodes(records)) = write {
+    if let Write::Import(ImportStep::Nodes(records) | ImportStep::Update { records, .. }) = write {
         return records.iter().map(|record| change("import", &record.path)).collect();
     }
     let of_acl = |op: &Op| {

@@ -155,6 +155,7 @@ impl Connections {
                 Ok(())
             }
             TreeCommand::Configure { .. } => Ok(()),
+            TreeCommand::Claim(..) => unreachable!("no simulated client imports sessions"),
         }
     }
 

@@ -81,7 +81,14 @@ impl<T> Processor<T> {
             return false;
         }
         let generation = self.tree.zxid();
-        let session = Session { id, timeout_ms, password: Some(password), generation, end_us: 0 };
+        let session = Session {
+            id,
+            timeout_ms,
+            password: Some(password),
+            is_claimable: false,
+            generation,
+            end_us: 0,
+        };
         let mut connection = Connection::new(now, identities);
         connection.session = Some(session);
         connection.is_read_only = true;

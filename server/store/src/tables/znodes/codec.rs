@@ -8,8 +8,10 @@
 //!         | 5 count session…                                         renew
 //!         | 6, like 2                                                a batch that enforces quotas
 //!         | 7 session                                                end a session
+//!         | 8, like 1, new_password:16                               claim a session
 //! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record…
 //!         | 21 timeout_ms | 22 count (session timeout_ms)…
+//!         | 23 last_zxid count record… | 24 count path… | 25 timeout_ms
 //! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version
 //!         | 4 path acl version | 5 path version | 6 code
 //! record  = path data acl kind czxid mzxid pzxid ctime mtime version aversion created_children
@@ -30,16 +32,14 @@ use crate::wire::{
 impl TreeCommand {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            TreeCommand::Connect(Connect {
-                connection,
-                last_zxid,
-                timeout_ms,
-                session,
-                password,
-            }) => {
+            TreeCommand::Connect(connect) => {
                 out.push(1);
-                put_numbers([*connection as i64, *last_zxid, (*timeout_ms).into(), *session], out);
-                out.extend_from_slice(password);
+                put_connect(connect, out);
+            }
+            TreeCommand::Claim(connect, new_password) => {
+                out.push(8);
+                put_connect(connect, out);
+                out.extend_from_slice(new_password);
             }
             TreeCommand::Batch(Batch {
                 connection,
@@ -84,19 +84,7 @@ impl TreeCommand {
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<TreeCommand, DecodeError> {
         Ok(match reader.byte("znode command")? {
-            1 => {
-                let [connection, last_zxid, timeout_ms, session] = take_numbers(reader)?;
-                let connection = connection as u64;
-                let timeout_ms = timeout_ms as u32;
-                let password = reader.array("password")?;
-                TreeCommand::Connect(Connect {
-                    connection,
-                    last_zxid,
-                    timeout_ms,
-                    session,
-                    password,
-                })
-            }
+            1 => TreeCommand::Connect(take_connect(reader)?),
             tag @ (2 | 6) => {
                 let quota_mode = if tag == 2 { QuotaMode::Counted } else { QuotaMode::Enforced };
                 let [connection, session, generation, time_ms] = take_numbers(reader)?;
@@ -123,9 +111,34 @@ impl TreeCommand {
             },
             5 => TreeCommand::Renew(take_list(reader, take_session)?),
             7 => TreeCommand::EndSession(reader.signed()?),
+            8 => TreeCommand::Claim(take_connect(reader)?, reader.array("password")?),
             other => return Err(DecodeError::UnknownTag("znode command", other)),
         })
     }
+}
+
+fn put_connect(connect: &Connect, out: &mut Vec<u8>) {
+    let &Connect { connection, last_zxid, timeout_ms, session, password } = connect;
+    put_numbers([connection as i64, last_zxid, timeout_ms.into(), session], out);
+    out.extend_from_slice(&password);
+}
+
+fn take_connect(reader: &mut Reader<'_>) -> Result<Connect, DecodeError> {
+    let [connection, last_zxid, timeout_ms, session] = take_numbers(reader)?;
+    let connection = connection as u64;
+    let timeout_ms = timeout_ms as u32;
+    let password = reader.array("password")?;
+    Ok(Connect { connection, last_zxid, timeout_ms, session, password })
+}
+
+fn take_path(reader: &mut Reader<'_>) -> Result<Bytes, DecodeError> {
+    reader.bytes()
+}
+
+fn put_records(records: &[Record], out: &mut Vec<u8>) {
+    put_list(records, out, |Record { path, data, acl, meta }, out| {
+        put_record(path, data.as_deref(), &acl.0, meta, out);
+    });
 }
 
 fn take_session(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
@@ -154,6 +167,12 @@ fn take_write(reader: &mut Reader<'_>) -> Result<Write, DecodeError> {
         20 => Write::Import(ImportStep::Nodes(take_list(reader, take_record)?)),
         21 => Write::Import(ImportStep::End { timeout_ms: reader.varint()? as u32 }),
         22 => Write::Import(ImportStep::Sessions(take_list(reader, take_timeout)?)),
+        23 => Write::Import(ImportStep::Update {
+            last_zxid: reader.signed()?,
+            records: take_list(reader, take_record)?,
+        }),
+        24 => Write::Import(ImportStep::Remove(take_list(reader, take_path)?)),
+        25 => Write::Import(ImportStep::HandOver { timeout_ms: reader.varint()? as u32 }),
         tag => Write::One(take_op(tag, reader)?),
     })
 }
@@ -173,9 +192,7 @@ impl ImportStep {
             }
             ImportStep::Nodes(records) => {
                 out.push(20);
-                put_list(records, out, |Record { path, data, acl, meta }, out| {
-                    put_record(path, data.as_deref(), &acl.0, meta, out);
-                });
+                put_records(records, out);
             }
             ImportStep::Sessions(timeouts) => {
                 out.push(22);
@@ -185,6 +202,19 @@ impl ImportStep {
             }
             ImportStep::End { timeout_ms } => {
                 out.push(21);
+                put_varint((*timeout_ms).into(), out);
+            }
+            ImportStep::Update { last_zxid, records } => {
+                out.push(23);
+                put_signed(*last_zxid, out);
+                put_records(records, out);
+            }
+            ImportStep::Remove(paths) => {
+                out.push(24);
+                put_list(paths, out, |path, out| put_bytes(path, out));
+            }
+            ImportStep::HandOver { timeout_ms } => {
+                out.push(25);
                 put_varint((*timeout_ms).into(), out);
             }
         }

@@ -15,6 +15,9 @@ use super::tree::Password;
 pub enum TreeCommand {
     /// Begins or resumes a session.
     Connect(Connect),
+    /// Resumes a session, even a [claimable](super::Session::is_claimable) one whose password does
+    /// not match. Such a session gets the random password in the second field.
+    Claim(Connect, Password),
     /// Executes a batch of requests of one session.
     Batch(Batch),
     /// Renews the listed sessions, and ignores those that do not exist. A member sends this command
@@ -134,6 +137,27 @@ pub enum ImportStep {
         /// has added.
         timeout_ms: u32,
     },
+    /// Adds znodes or replaces imported ones, parents first.
+    Update {
+        /// The last zxid of the imported data, which may have risen since `Begin`.
+        last_zxid: i64,
+        /// The znodes.
+        records: Vec<Record>,
+    },
+    /// Removes imported znodes, children first.
+    Remove(Vec<Bytes>),
+    /// Completes the import like `End`, and makes the sessions of the `Sessions` steps
+    /// [claimable](super::Session::is_claimable).
+    HandOver {
+        /// The timeout for the other owners of ephemeral znodes, in milliseconds.
+        timeout_ms: u32,
+    },
+}
+
+impl ImportStep {
+    fn has_records(&self) -> bool {
+        matches!(self, ImportStep::Nodes(_) | ImportStep::Update { .. })
+    }
 }
 
 impl Op {
@@ -189,11 +213,12 @@ impl Write {
     pub fn may_add_quota(&self) -> bool {
         let adds =
             |op: &Op| matches!(op, Op::Create { path, .. } if quota::defined_by(path).is_some());
-        matches!(self, Write::Import(ImportStep::Nodes(_))) || self.ops().iter().any(adds)
+        matches!(self, Write::Import(step) if step.has_records()) || self.ops().iter().any(adds)
     }
 
     fn needs_space(&self) -> bool {
-        matches!(self, Write::Import(ImportStep::Nodes(_) | ImportStep::Sessions(_)))
+        matches!(self, Write::Import(step) if step.has_records())
+            || matches!(self, Write::Import(ImportStep::Sessions(_)))
             || self.ops().iter().any(Op::needs_space)
     }
 
@@ -212,6 +237,19 @@ impl Write {
 }
 
 impl TreeCommand {
+    /// The lowest feature level whose members can execute the command.
+    pub fn feature_level(&self) -> u8 {
+        use ImportStep::{HandOver, Remove, Update};
+        let is_new = |write: &Write| {
+            matches!(write, Write::Import(Update { .. } | Remove(_) | HandOver { .. }))
+        };
+        match self {
+            TreeCommand::Claim(..) => 2,
+            TreeCommand::Batch(batch) if batch.writes.iter().any(is_new) => 2,
+            _ => 1,
+        }
+    }
+
     /// Whether the command can make the tree larger. A new session does not count, because a client
     /// needs one to delete anything.
     pub(crate) fn needs_space(&self) -> bool {

@@ -1,8 +1,9 @@
 //! Fills a tree with znodes that keep their metadata: from ZooKeeper, or from a backup.
 //!
-//! Imported sessions cannot be resumed: a client would not notice that a restored tree lacks
-//! changes that it has seen, and ZooKeeper's files have no passwords. But ephemeral znodes remain
-//! for one more timeout, since their owners may still rely on them until then.
+//! Imported sessions cannot be resumed, because a client would not notice that the tree lacks
+//! changes that it has seen. But ephemeral znodes remain for one more timeout, since their owners
+//! may still rely on them until then. The exception is a [hand-over](ImportStep::HandOver), for
+//! which the importer has established that it has ZooKeeper's newest log.
 
 use bytes::Bytes;
 
@@ -12,7 +13,7 @@ use super::command::ImportStep;
 use super::node::{Fields, Kind, Meta, Node, Record};
 use super::outcome::Code;
 use super::path::{BUILT_IN, CONFIG_PATH, is_valid_path, parent_path};
-use super::sessions::MAX_SESSIONS;
+use super::sessions::{MAX_SESSIONS, SESSION_ID_PREFIX};
 use super::tree::{FIRST_ZXID, MAX_ZXID, Session, Tree};
 use super::writes::{Execution, due_us};
 use crate::wire::Reader;
@@ -35,12 +36,7 @@ impl Execution<'_> {
                 if self.tree.sessions.len() > 1 {
                     return Err(Code::NodeExists);
                 }
-                // Half of the range stays free, so that backups can be restored.
-                self.tree.zxid = self.tree.zxid.max(
-                    later_epoch(*last_zxid, 1)
-                        .filter(|&zxid| zxid < MAX_ZXID / 2)
-                        .ok_or(Code::BadArguments)?,
-                );
+                self.tree.pass_epoch_of(*last_zxid)?;
                 self.tree.importer = self.session;
                 Ok(())
             }
@@ -48,11 +44,25 @@ impl Execution<'_> {
             ImportStep::Nodes(records) => records
                 .iter()
                 .try_for_each(|record| self.tree.add_record(record, self.now_us, self.time_ms)),
+            ImportStep::Update { last_zxid, records } => {
+                self.tree.pass_epoch_of(*last_zxid)?;
+                records
+                    .iter()
+                    .try_for_each(|record| self.tree.put_record(record, self.now_us, self.time_ms))
+            }
+            ImportStep::Remove(paths) => paths.iter().try_for_each(|it| self.tree.remove_leaf(it)),
             ImportStep::Sessions(timeouts) => timeouts
                 .iter()
                 .try_for_each(|&(id, timeout_ms)| self.tree.add_session(id, timeout_ms)),
-            ImportStep::End { timeout_ms } => {
+            ImportStep::End { timeout_ms } | ImportStep::HandOver { timeout_ms } => {
+                let listed = self.tree.sessions.clone();
                 self.tree.start_sessions(*timeout_ms, self.now_us)?;
+                if let ImportStep::HandOver { .. } = step {
+                    for &session in listed.values().filter(|it| it.password.is_none()) {
+                        let claimable = Session { is_claimable: true, ..session };
+                        self.tree.put_session(claimable.renewed(self.now_us));
+                    }
+                }
                 self.tree.importer = 0;
                 Ok(())
             }
@@ -71,7 +81,7 @@ impl Tree {
     /// restore or a forced new cluster, which may have lost the sessions' ephemeral znodes.
     pub(crate) fn fence_sessions(&mut self) {
         for &session in self.sessions.clone().values() {
-            self.put_session(Session { password: None, ..session });
+            self.put_session(Session { password: None, is_claimable: false, ..session });
         }
     }
 
@@ -80,7 +90,47 @@ impl Tree {
         self.node_count().saturating_sub(BUILT_IN.len())
     }
 
+    /// Whether the tree has znodes or imported sessions, and no import is in progress.
+    pub fn is_populated(&self) -> bool {
+        let is_imported = |session: &Session| session.id >> 56 != SESSION_ID_PREFIX >> 56;
+        self.importer == 0 && (self.own_node_count() > 0 || self.sessions().any(is_imported))
+    }
+
+    /// Raises the zxid to the epoch after that of `last_zxid`, unless it is there already.
+    fn pass_epoch_of(&mut self, last_zxid: i64) -> Result<(), Code> {
+        // Half of the range stays free, so that backups can be restored.
+        let zxid = later_epoch(last_zxid, 1).filter(|&zxid| zxid < MAX_ZXID / 2);
+        self.zxid = self.zxid.max(zxid.ok_or(Code::BadArguments)?);
+        Ok(())
+    }
+
+    /// Removes an imported znode, and leaves the Stat of its parent as it was imported.
+    fn remove_leaf(&mut self, path: &[u8]) -> Result<(), Code> {
+        if BUILT_IN.contains(&path) || !is_valid_path(path) {
+            return Err(Code::BadArguments);
+        }
+        if self.get(path).ok_or(Code::NoNode)?.fields().num_children > 0 {
+            return Err(Code::NotEmpty);
+        }
+        let parent = parent_path(path).and_then(|it| self.get(it)).expect("a znode has a parent");
+        let fields = parent.fields();
+        let num_children = fields.num_children - 1;
+        self.put(&parent.with(Fields { num_children, changed: self.zxid, ..fields }));
+        self.remove(path);
+        self.remember_deletion(self.zxid, path);
+        Ok(())
+    }
+
     fn add_record(&mut self, record: &Record, now_us: u64, time_ms: i64) -> Result<(), Code> {
+        let path = &record.path[..];
+        if is_valid_path(path) && !BUILT_IN.contains(&path) && self.get(path).is_some() {
+            return Err(Code::NodeExists);
+        }
+        self.put_record(record, now_us, time_ms)
+    }
+
+    /// Adds or replaces a znode.
+    fn put_record(&mut self, record: &Record, now_us: u64, time_ms: i64) -> Result<(), Code> {
         let Record { path, data, acl, meta } = record;
         let is_built_in = BUILT_IN.contains(&&path[..]);
         let is_possible = is_valid_path(path)
@@ -106,8 +156,10 @@ impl Tree {
                 }
                 return Ok(());
             }
-            Some(node) if is_built_in => node.fields().num_children,
-            Some(_) => return Err(Code::NodeExists),
+            Some(node) => match (node.fields().num_children, meta.kind) {
+                (1.., Kind::Ephemeral(_)) => return Err(Code::NoChildrenForEphemerals),
+                (num_children, _) => num_children,
+            },
             None => {
                 let parent =
                     parent_path(path).and_then(|path| self.get(path)).ok_or(Code::NoNode)?;
@@ -125,7 +177,8 @@ impl Tree {
         };
         let due_us = due_us(meta, now_us, time_ms.saturating_sub(meta.mtime));
         // An ACL that the operator has set on a built-in znode stays.
-        let own = self.get(path).map(Node::encoded_acl).filter(|own| !own.is_empty());
+        let built_in = is_built_in.then(|| self.get(path)).flatten();
+        let own = built_in.map(Node::encoded_acl).filter(|own| !own.is_empty());
         self.put(&Node::new(
             path,
             data.as_deref(),
@@ -149,6 +202,7 @@ impl Tree {
                 id,
                 timeout_ms,
                 password: None,
+                is_claimable: false,
                 generation: 0,
                 end_us: u64::MAX,
             });

@@ -10,6 +10,7 @@
 //!      | 3 zxid path
 //!      | 4 record num_children due_us changed
 //!      | 5 restarted_us                    after the header, unless it is 0
+//!      | 6, like 2                         a claimable session
 //! ```
 
 use std::collections::BTreeMap;
@@ -49,8 +50,15 @@ impl Item {
                 out.push(5);
                 put_numbers([time_us as i64], out);
             }
-            &Item::Session(Session { id, timeout_ms, password, generation, end_us }) => {
-                out.push(2);
+            &Item::Session(Session {
+                id,
+                timeout_ms,
+                password,
+                is_claimable,
+                generation,
+                end_us,
+            }) => {
+                out.push(if is_claimable { 6 } else { 2 });
                 put_numbers([id, timeout_ms.into(), generation, end_us as i64], out);
                 out.push(password.is_some().into());
                 out.extend_from_slice(&password.unwrap_or_default());
@@ -75,13 +83,14 @@ impl Item {
                 let [since, zxid, term, importer] = take_numbers(reader)?;
                 Item::Header { since, zxid, term: term as u64, importer }
             }
-            2 => {
+            tag @ (2 | 6) => {
                 let [id, timeout_ms, generation, end_us] = take_numbers(reader)?;
                 let password = take_flags::<1>(reader)?[0].then_some(reader.array("password")?);
                 Item::Session(Session {
                     id,
                     timeout_ms: timeout_ms as u32,
                     password,
+                    is_claimable: tag == 6,
                     generation,
                     end_us: end_us as u64,
                 })

@@ -12,7 +12,7 @@ use super::node::read_ahead;
 use super::outcome::{Effect, Outcome, Refusal, WriteResult};
 use super::path::{CONFIG_PATH, parent_path};
 use super::quota::QuotaMode;
-use super::tree::{Session, Tree};
+use super::tree::{Password, Session, Tree};
 use super::writes::Execution;
 use crate::table::{Applying, Responses};
 
@@ -25,7 +25,7 @@ const MAX_EXPIRED: usize = 1024;
 const PREFETCH_NODES: usize = 128;
 /// The fixed top byte of the id of every new session. (ZooKeeper puts the server's id in this
 /// byte.)
-const SESSION_ID_PREFIX: i64 = 0x7e << 56;
+pub(super) const SESSION_ID_PREFIX: i64 = 0x7e << 56;
 /// The number of znode operations that take as long as one operation on an etcd key, for estimating
 /// whether a command is slow to apply.
 const OPS_PER_KEY: usize = 4;
@@ -57,7 +57,12 @@ impl Tree {
             tree: self,
         };
         let (connection, result) = match command {
-            TreeCommand::Connect(connect) => (Some(connect.connection), execution.connect(connect)),
+            TreeCommand::Connect(connect) => {
+                (Some(connect.connection), execution.connect(connect, None))
+            }
+            TreeCommand::Claim(connect, new_password) => {
+                (Some(connect.connection), execution.connect(connect, Some(*new_password)))
+            }
             TreeCommand::Batch(batch) => {
                 (execution.session, execution.access) =
                     (batch.session, Access::new(&batch.identities));
@@ -126,16 +131,16 @@ impl Tree {
                 return self.importer != 0 || self.ephemerals.len() + self.due.len() > most;
             }
             TreeCommand::Renew(sessions) => return sessions.len() > most,
-            TreeCommand::Connect(_) | TreeCommand::Configure { .. } => return false,
+            TreeCommand::Connect(_) | TreeCommand::Claim(..) | TreeCommand::Configure { .. } => {
+                return false;
+            }
         };
         let work = |write: &Write| match write {
             Write::Close if self.importer == 0 => {
                 self.ephemerals(batch.session).take(most).count() + 1
             }
-            Write::Close
-            | Write::Import(
-                ImportStep::Nodes(_) | ImportStep::Sessions(_) | ImportStep::End { .. },
-            ) => usize::MAX,
+            Write::Import(ImportStep::Begin { .. }) => 0,
+            Write::Close | Write::Import(_) => usize::MAX,
             write if write.may_add_quota() => usize::MAX,
             write => write.ops().len().saturating_mul(1 + self.max_acl_bytes / ACL_BYTES_PER_OP),
         };
@@ -144,11 +149,16 @@ impl Tree {
 }
 
 impl Execution<'_> {
-    fn connect(&mut self, connect: &Connect) -> Result<(), Refusal> {
-        let &Connect { last_zxid, timeout_ms, session: mut id, password, .. } = connect;
+    fn connect(
+        &mut self,
+        connect: &Connect,
+        new_password: Option<Password>,
+    ) -> Result<(), Refusal> {
+        let &Connect { last_zxid, timeout_ms, session: mut id, mut password, .. } = connect;
         if last_zxid > self.tree.zxid {
             return Err(Refusal::Ahead);
         }
+        let mut is_claimable = false;
         if id == 0 {
             if self.tree.importer != 0 || self.tree.sessions.len() >= MAX_SESSIONS {
                 return Err(Refusal::Busy);
@@ -160,13 +170,22 @@ impl Execution<'_> {
                 id += 1;
             }
         } else if self.tree.session(id).is_none_or(|session| session.password != Some(password)) {
-            return Err(Refusal::Expired);
+            // The session may yet be imported, and a client takes an expiry as final.
+            if self.tree.importer != 0 {
+                return Err(Refusal::Busy);
+            }
+            self.tree.session(id).filter(|it| it.is_claimable).ok_or(Refusal::Expired)?;
+            // Without a new password, the proposing member had not applied the import yet.
+            password = new_password.ok_or(Refusal::Busy)?;
+            // The response with the new password may be lost.
+            is_claimable = true;
         }
         self.tree.zxid += 1;
         let session = Session {
             id,
             timeout_ms,
             password: Some(password),
+            is_claimable,
             generation: self.tree.zxid,
             end_us: 0,
         };
@@ -182,7 +201,7 @@ impl Execution<'_> {
         if session.generation != batch.generation {
             return Err(Refusal::Moved);
         }
-        self.tree.put_session(session.renewed(self.now_us));
+        self.tree.put_session(Session { is_claimable: false, ..session }.renewed(self.now_us));
         for write in &batch.writes {
             self.tree.zxid += i64::from(!matches!(write, Write::Barrier));
             let result = match write {

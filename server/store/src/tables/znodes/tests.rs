@@ -7,6 +7,7 @@ use super::*;
 use crate::checkpoint::{Reader, Writer};
 use crate::{ClusterCommand, Command, Store};
 
+mod hand_over;
 mod quotas;
 
 /// A test fixture: a store with one session.

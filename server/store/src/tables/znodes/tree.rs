@@ -53,8 +53,11 @@ pub struct Session {
     /// The session timeout in milliseconds: how long the session lasts without a request.
     pub timeout_ms: u32,
     /// The password for resuming the session. `None` after an import, a restore or a forced new
-    /// cluster: the session then cannot be resumed, and will expire.
+    /// cluster: the session then cannot be resumed unless it is claimable.
     pub password: Option<Password>,
+    /// Whether a handshake resumes the session without its password. ZooKeeper's files have no
+    /// passwords, so a migrated session is claimable until a client has used it.
+    pub is_claimable: bool,
     /// The zxid at which the session was attached to its current connection.
     pub generation: i64,
     /// The time at which the session expires unless it is renewed, in microseconds of cluster time
@@ -74,6 +77,8 @@ impl Session {
     pub(super) fn hash(&self) -> u64 {
         let hasher = Hasher::new(SESSION_DOMAIN).word(self.id as u64).word(self.timeout_ms.into());
         let password = self.password.as_ref().map_or(&[][..], |password| password);
+        // The hash of any other session is that of feature level 1.
+        let hasher = if self.is_claimable { hasher.word(1) } else { hasher };
         hasher.word(self.generation as u64).word(self.end_us).bytes(password).finish()
     }
 }

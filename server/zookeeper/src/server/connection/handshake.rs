@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tenure_service::Error;
-use tenure_store::znodes::{Connect, Password};
+use tenure_store::znodes::{Connect, Password, TreeCommand};
 use tokio::time::timeout;
 
 use super::Connection;
@@ -41,7 +41,12 @@ impl Connection {
             return Err(io::Error::other("there is no leader"));
         }
         self.records.begin_handshake(handshake.session);
-        let command = self.server.lock().processor.connect(self.server.now(), connect, identities);
+        let mut state = self.server.lock();
+        let mut command = state.processor.connect(self.server.now(), connect, identities);
+        if state.processor.tree().session(connect.session).is_some_and(|it| it.is_claimable) {
+            command = TreeCommand::Claim(connect, self.server.service.host().random_bytes());
+        }
+        drop(state);
         let third = Duration::from_millis((connect.timeout_ms / 3).into());
         let proposal = propose(self.server.service.clone(), command, None);
         let proposal = timeout(third.max(MIN_HANDSHAKE_TIMEOUT), proposal);

@@ -1,0 +1,99 @@
+//! The migration of live sessions: an import that follows changes, and the claim of its sessions.
+
+use super::*;
+
+const ZOOKEEPER_PASSWORD: [u8; 16] = [1; 16];
+const SESSION: i64 = 5;
+
+fn import(client: &mut Client, step: ImportStep) -> Result<(), Code> {
+    client.write(Write::Import(step))
+}
+
+fn record(path: &'static str, kind: Kind, mzxid: i64) -> Record {
+    Record { path: path.into(), meta: Meta { kind, mzxid, ..Meta::default() }, ..Record::default() }
+}
+
+fn resume(
+    store: &mut Store,
+    password: [u8; 16],
+    new_password: Option<[u8; 16]>,
+) -> Result<Session, Refusal> {
+    let connect =
+        Connect { connection: 2, last_zxid: 0, timeout_ms: 4_000, session: SESSION, password };
+    let command = match new_password {
+        Some(new_password) => TreeCommand::Claim(connect, new_password),
+        None => TreeCommand::Connect(connect),
+    };
+    match apply(store, command)[..] {
+        [Effect::Attached(session)] => Ok(session),
+        [Effect::Refused(refusal)] => Err(refusal),
+        ref other => panic!("{other:?}"),
+    }
+}
+
+fn imported(last_step: ImportStep) -> Client {
+    let mut client = Client::new();
+    assert_eq!(import(&mut client, ImportStep::Begin { last_zxid: 0 }), Ok(()));
+    assert_eq!(resume(&mut client.store, ZOOKEEPER_PASSWORD, None), Err(Refusal::Busy));
+    assert_eq!(import(&mut client, ImportStep::Sessions(vec![(SESSION, 4_000)])), Ok(()));
+    assert!(!client.store.tree().is_populated());
+    assert_eq!(import(&mut client, last_step), Ok(()));
+    assert!(client.store.tree().is_populated());
+    client
+}
+
+#[test]
+fn a_session_is_claimable_until_it_is_used() {
+    let mut client = imported(ImportStep::HandOver { timeout_ms: 0 });
+    let store = &mut client.store;
+    assert_eq!(resume(store, ZOOKEEPER_PASSWORD, None), Err(Refusal::Busy));
+    // The first response is lost, so the client presents its old password twice.
+    for new_password in [[2; 16], [3; 16]] {
+        client.session = resume(store, ZOOKEEPER_PASSWORD, Some(new_password)).expect("a claim");
+        assert_eq!(client.session.password, Some(new_password));
+    }
+    assert_eq!(client.write(Write::Multi(Vec::new())), Ok(()));
+    let store = &mut client.store;
+    assert_eq!(resume(store, ZOOKEEPER_PASSWORD, Some([4; 16])), Err(Refusal::Expired));
+    let resumed = resume(store, [3; 16], Some([4; 16])).expect("the password matches");
+    assert_eq!(resumed.password, Some([3; 16]));
+}
+
+#[test]
+fn only_a_hand_over_makes_sessions_claimable() {
+    let mut client = imported(ImportStep::End { timeout_ms: 0 });
+    assert_eq!(resume(&mut client.store, [1; 16], Some([2; 16])), Err(Refusal::Expired));
+
+    let mut tree = imported(ImportStep::HandOver { timeout_ms: 0 }).store.tree().clone();
+    tree.fence_sessions();
+    assert!(tree.sessions().all(|session| !session.is_claimable));
+}
+
+#[test]
+fn an_import_follows_changes_and_stays_a_tree() {
+    const LATER: i64 = 7 << 32;
+    let update = |last_zxid, records| ImportStep::Update { last_zxid, records };
+    let remove = |path: &'static str| ImportStep::Remove(vec![path.into()]);
+    let ahead = ["/a", "/a/b", "/c"].map(|path| record(path, Kind::Persistent, 1));
+    let owned = || vec![record("/a", Kind::Ephemeral(SESSION), LATER)];
+    let mut client = Client::new();
+    for (step, expected) in [
+        (ImportStep::Begin { last_zxid: 1 }, Ok(())),
+        (update(1, ahead.into()), Ok(())),
+        (update(1, owned()), Err(Code::BadArguments)),
+        (update(LATER, owned()), Err(Code::NoChildrenForEphemerals)),
+        (remove("/a"), Err(Code::NotEmpty)),
+        (remove("/zookeeper/quota"), Err(Code::BadArguments)),
+        (remove("/d"), Err(Code::NoNode)),
+        (remove("/a/b"), Ok(())),
+        (update(LATER, owned()), Ok(())),
+        (ImportStep::HandOver { timeout_ms: 4_000 }, Ok(())),
+    ] {
+        assert_eq!(import(&mut client, step.clone()), expected, "{step:?}");
+    }
+    let tree = client.store.tree();
+    assert_eq!(tree.own_node_count(), 2);
+    assert!(tree.zxid() > LATER);
+    assert!(tree.ephemerals(SESSION).eq(["/a"]));
+    assert!(!tree.session(SESSION).expect("an owner").is_claimable, "it was not listed");
+}
