@@ -149,6 +149,9 @@ pub struct Config {
     pub snapshot_catchup_entries: u64,
     /// The addresses on which the member listens for ZooKeeper clients. There are none by default.
     pub listen_zookeeper_urls: Vec<Address>,
+    /// The address that accepts an import. If there is one, the member opens its other ZooKeeper
+    /// ports only once the cluster has znodes.
+    pub listen_zookeeper_import_url: Option<Address>,
     /// The client address that the member lists in `/zookeeper/config`. There is none by default.
     pub advertise_zookeeper_url: Option<Address>,
     /// The settings of the ZooKeeper front end.
@@ -284,6 +287,13 @@ pub enum ConfigError {
          --listen-zookeeper-urls, and not --zookeeper-client-auth none"
     )]
     X509SuperUser,
+    /// A further port of the ZooKeeper front end, whose flag is given, has no client port to go
+    /// with.
+    #[error("--{0} needs --listen-zookeeper-urls")]
+    NoZooKeeperPort(&'static str),
+    /// The import port is encrypted, but no port for ZooKeeper clients is.
+    #[error("a tls:// --listen-zookeeper-import-url needs one in --listen-zookeeper-urls too")]
+    ImportPortTls,
     /// A flag that must be positive is zero.
     #[error("--{flag} must be at least 1")]
     Zero {
@@ -390,6 +400,15 @@ impl Config {
     }
 
     fn check_zookeeper(&self) -> Result<(), ConfigError> {
+        if let Some(import) = &self.listen_zookeeper_import_url {
+            let mut urls = self.listen_zookeeper_urls.iter().map(Address::url);
+            if self.listen_zookeeper_urls.is_empty() {
+                return Err(ConfigError::NoZooKeeperPort("listen-zookeeper-import-url"));
+            }
+            if import.url().is_encrypted() && !urls.any(Url::is_encrypted) {
+                return Err(ConfigError::ImportPortTls);
+            }
+        }
         if self.zookeeper.min_session_timeout_ms > self.zookeeper.max_session_timeout_ms {
             return Err(ConfigError::SessionTimeouts);
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_etcd::Scope;
 use tenure_net::tls::Tls;
 use tenure_net::{Listener, Url};
-use tenure_zookeeper::Address;
+use tenure_zookeeper::{Address, Bind, Listeners, Ports};
 
 use crate::config::Config;
 
@@ -50,11 +50,29 @@ pub(crate) async fn for_clients(
     Ok(listeners)
 }
 
-/// Binds the listeners for ZooKeeper clients.
+/// Binds the ports of the ZooKeeper front end, or only the import port if there is one.
 pub(crate) async fn for_zookeeper(
     config: &Config,
-    tls: Option<&Arc<Tls>>,
-) -> Result<Vec<Listener>, ListenError> {
+    tls: Option<Arc<Tls>>,
+) -> Result<Ports, ListenError> {
+    let Some(address) = &config.listen_zookeeper_import_url else {
+        return bind_zookeeper(config, tls.as_ref()).await.map(Ports::Open);
+    };
+    let import =
+        open(config, address.url(), tls.as_ref(), "an import", "listen-zookeeper-import-url").await;
+    let import = import.map_err(|error| ListenError { url: address.to_string(), ..error })?;
+    let config = Arc::new(config.clone());
+    let bind: Bind = Box::new(move || {
+        let config = config.clone();
+        let tls = tls.clone();
+        Box::pin(async move {
+            bind_zookeeper(&config, tls.as_ref()).await.map_err(|error| error.to_string())
+        })
+    });
+    Ok(Ports::AfterImport { import, bind })
+}
+
+async fn bind_zookeeper(config: &Config, tls: Option<&Arc<Tls>>) -> Result<Listeners, ListenError> {
     let mut listeners = Vec::new();
     for address in &config.listen_zookeeper_urls {
         let url = address.url();
@@ -68,7 +86,15 @@ pub(crate) async fn for_zookeeper(
             listeners.push(listener);
         }
     }
-    Ok(listeners)
+    Ok(Listeners { clients: listeners })
+}
+
+/// Returns the sockets of the ZooKeeper front end that are bound from the start.
+pub(crate) fn bound(ports: &Ports) -> Vec<&Listener> {
+    match ports {
+        Ports::Open(listeners) => listeners.clients.iter().collect(),
+        Ports::AfterImport { import, .. } => vec![import],
+    }
 }
 
 /// Whether the address of `url` is listed both with and without TLS. As in etcd, one socket then

@@ -8,12 +8,12 @@ use std::time::Duration;
 use tenure_etcd::{OnLogLevel, Scope, VERSION};
 use tenure_kv::{Kv, ValueOptions};
 use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
+use tenure_net::Url;
 use tenure_net::tls::{Tls, TlsSettings};
-use tenure_net::{Listener, Url};
 use tenure_runtime::unstable::{RecoveredMember, check_format, first_panic};
 use tenure_service::admission::fd_budget::FdBudget;
 use tenure_service::{Jwt, OnPhase, Phase, Running};
-use tenure_zookeeper::{Address, ClientAuth};
+use tenure_zookeeper::{Address, ClientAuth, Ports};
 use tokio::task::JoinSet;
 
 use crate::backup::BackupConfig;
@@ -127,7 +127,7 @@ async fn run_once(
     let is_early = |scope| scope != Scope::Probes || on_start.is_none();
     let mut client_listeners =
         listeners::for_clients(config, client_tls.as_ref(), is_early).await?;
-    let zookeeper_listeners = zookeeper_listeners(config, client_tls.clone()).await?;
+    let zookeeper_ports = zookeeper_ports(config, client_tls.clone()).await?;
     // The take-over comes only now, so that etcd can still be started after a mistake in the flags.
     migrate_directory(config, &options, layout.as_ref(), etcd_lock).await?;
     let values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
@@ -146,7 +146,7 @@ async fn run_once(
     listeners::warn_of_plain_text(
         with_data
             .map(|(_, listener)| listener)
-            .chain(&zookeeper_listeners)
+            .chain(listeners::bound(&zookeeper_ports))
             .chain(recovered.listeners()),
     );
     let service_options = tenure_service::Options {
@@ -177,7 +177,7 @@ async fn run_once(
     tenure_zookeeper::serve(
         running.service(),
         config.zookeeper_options(),
-        zookeeper_listeners,
+        zookeeper_ports,
         tree_updates,
         &mut clients,
     );
@@ -260,12 +260,12 @@ fn client_tls(config: &Config) -> Result<Option<Arc<Tls>>, ServeError> {
 }
 
 /// Binds the ZooKeeper ports. They share `client_tls` unless they need settings of their own.
-async fn zookeeper_listeners(
+async fn zookeeper_ports(
     config: &Config,
     client_tls: Option<Arc<Tls>>,
-) -> Result<Vec<Listener>, ServeError> {
+) -> Result<Ports, ServeError> {
     let tls = zookeeper_tls(config)?.or(client_tls);
-    Ok(listeners::for_zookeeper(config, tls.as_ref()).await?)
+    Ok(listeners::for_zookeeper(config, tls).await?)
 }
 
 /// Loads the certificates again for the ZooKeeper port, if it demands less of clients than the

@@ -375,10 +375,7 @@ impl ServeArguments {
             peer_relay: self.peer_relay,
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
-            memory_budget_bytes: match self.memory_budget_bytes {
-                0 => tenure_server::available_memory_bytes(),
-                bytes => u64::try_from(bytes).ok(),
-            },
+            memory_budget_bytes: self.memory_budget(),
             memory_probe: (self.memory_budget_bytes == 0)
                 .then(|| MemoryProbe(Arc::new(tenure_server::available_memory_bytes))),
             quota_backend_bytes: match self.quota_backend_bytes {
@@ -421,12 +418,21 @@ impl ServeArguments {
                 DEFAULT_CATCHUP_ENTRIES,
             ),
             listen_zookeeper_urls: self.zookeeper.listen_zookeeper_urls.0.clone(),
+            listen_zookeeper_import_url: self.zookeeper.listen_zookeeper_import_url.clone(),
             advertise_zookeeper_url: self.zookeeper.advertise_zookeeper_url.clone(),
             zookeeper: self.zookeeper.options().map_err(ConfigError::Jaas)?,
             imitates_next_release: tenure_server::imitates_next_release(),
             steps_down_at_stall: true,
             backup: self.backup.config().map_err(ConfigError::Backup)?,
         })
+    }
+
+    /// Returns the memory budget in bytes; `None` if there is no limit.
+    fn memory_budget(&self) -> Option<u64> {
+        match self.memory_budget_bytes {
+            0 => tenure_server::available_memory_bytes(),
+            bytes => u64::try_from(bytes).ok(),
+        }
     }
 }
 

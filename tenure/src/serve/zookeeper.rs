@@ -21,6 +21,10 @@ pub(super) struct ZooKeeperArguments {
         value_parser = addresses
     )]
     pub(super) listen_zookeeper_urls: Addresses,
+    /// Where to accept `tenure zk migrate`, without a login. The other ZooKeeper ports stay closed
+    /// until the import has completed, so they may have ZooKeeper's own addresses [default: none]
+    #[arg(long, value_name = "URL")]
+    pub(super) listen_zookeeper_import_url: Option<Address>,
     /// A client address to list in /zookeeper/config. Curator replaces its connect string with
     /// these, and before 5.6 loses its chroot [default: none]
     #[arg(long, value_name = "URL")]

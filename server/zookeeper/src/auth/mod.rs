@@ -13,6 +13,7 @@ use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Scheme, parse_network}
 
 use crate::options::Options;
 use crate::wire::jute::RawAclEntry;
+use crate::wire::opcode;
 
 /// Maximum memory for the authenticated identities of one connection, enough for 3,000 ids of the
 /// digest scheme. The identities are part of every log entry that the connection proposes.
@@ -23,9 +24,18 @@ const ENTRY_BYTES: usize = 10;
 /// The name of the SASL user that passes every ACL check, as in ZooKeeper.
 const SASL_SUPERUSER: &str = "super";
 
+/// The purpose of the port at which a connection has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Clients,
+    /// The port accepts only an import, and does so without a login.
+    Import,
+}
+
 /// The authentication state of one connection. It does not belong to the session: a client
 /// authenticates again after it reconnects.
 pub(crate) struct Auth {
+    pub(crate) purpose: Purpose,
     options: Arc<Options>,
     /// The client's identities (each a scheme and an id) that ACLs are checked against, sorted.
     identities: Arc<[Identity]>,
@@ -62,7 +72,14 @@ impl Auth {
         implied.extend(options.skip_acl.then_some(unchecked));
         identities.extend(implied.clone());
         let login = subjects.first().map(|subject| format!("x509:{subject}"));
-        Auth { options, identities: identities.into_iter().collect(), nonce: None, implied, login }
+        Auth {
+            purpose: Purpose::Clients,
+            options,
+            identities: identities.into_iter().collect(),
+            nonce: None,
+            implied,
+            login,
+        }
     }
 
     /// Takes the name of the latest login, such as `sasl:kafka`. The first is the certificate's.
@@ -103,11 +120,16 @@ impl Auth {
         self.identities.iter().filter(|identity| !self.implied.contains(identity))
     }
 
-    /// Whether the client has authenticated with a required scheme, or none is required. Until then
-    /// it may send only authentication requests.
-    pub(crate) fn is_admitted(&self) -> bool {
+    /// Whether the client may send a request with this opcode. Until it has authenticated with a
+    /// required scheme, it may send only authentication requests.
+    pub(crate) fn admits(&self, code: i32) -> bool {
+        if self.purpose == Purpose::Import {
+            return [opcode::AUTH, opcode::IMPORT, opcode::PING, opcode::CLOSE_SESSION]
+                .contains(&code);
+        }
         let required = &self.options.required_schemes;
         required.is_empty()
+            || [opcode::AUTH, opcode::SASL].contains(&code)
             || self.identities.iter().any(|identity| required.contains(&identity.scheme))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use tenure_service::Error;
 use tenure_service::activity::escape_key;
@@ -191,7 +192,7 @@ fn configuration(server: &Server) -> String {
         "clientPort={}\ntickTime={}\nmaxClientCnxns={}\n\
          minSessionTimeout={min}\nmaxSessionTimeout={max}\nserverId={}\n\
          membership: \n{membership}",
-        server.port,
+        server.port.load(Relaxed),
         min / 2,
         server.options.max_client_connections,
         server_id(server.service.member().id()),

@@ -30,7 +30,7 @@ use super::proposal::propose;
 use super::records::{Context, Records};
 use super::shared::{Peer, Server, time_ms};
 use super::statistics::Summary;
-use crate::auth::Auth;
+use crate::auth::{Auth, Purpose};
 use crate::wire::request::Handshake;
 use crate::wire::response::Encoder;
 
@@ -55,7 +55,7 @@ const LINGER: Duration = Duration::from_secs(2);
 type Proposal = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
 /// Serves a connection until it ends.
-pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
+pub(super) async fn serve(server: Arc<Server>, accepted: Accepted, purpose: Purpose) {
     let Accepted { mut stream, remote, slot, client } = accepted;
     let Some(_permit) = AddressPermit::acquire(&server, remote) else { return };
     let mut input = BytesMut::new();
@@ -73,7 +73,9 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
             let subjects = stream
                 .certificate()
                 .map(|it| vec![it.distinguished_name(), it.legacy_distinguished_name()]);
-            let auth = Auth::new(server.options.clone(), address, &subjects.unwrap_or_default());
+            let mut auth =
+                Auth::new(server.options.clone(), address, &subjects.unwrap_or_default());
+            auth.purpose = purpose;
             let mut connection =
                 Connection::new(server, remote, auth, Reservation::new(client.clone()), input);
             let mut run = std::pin::pin!(async {

@@ -6,6 +6,7 @@ mod admin;
 mod config_node;
 mod connection;
 mod monitoring;
+mod ports;
 mod proposal;
 mod records;
 mod shared;
@@ -14,38 +15,35 @@ mod statistics;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use tenure_net::Listener;
-use tenure_service::admission::connections::Acceptor;
 use tenure_service::{AuthReadiness, Service, TreeUpdate};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 
 pub use self::config_node::advertise;
+pub use self::ports::{Bind, Listeners, Ports};
 use self::shared::Server;
 use crate::options::Options;
 
-/// Spawns the tasks that serve ZooKeeper clients on `listeners`, if there are any listeners.
+/// Spawns the tasks that serve ZooKeeper clients at `ports`.
 ///
 /// The tasks end, and all connections are closed, when the service [stops](Service::stopping).
 pub fn serve(
     service: &Service,
     options: Options,
-    listeners: Vec<Listener>,
+    ports: Ports,
     updates: UnboundedReceiver<TreeUpdate>,
     tasks: &mut JoinSet<()>,
 ) {
-    let Some(first) = listeners.first() else { return };
+    if matches!(&ports, Ports::Open(listeners) if listeners.clients.is_empty()) {
+        return;
+    }
     if options.skip_acl {
         tracing::warn!(
             "ACLs are not checked: every ZooKeeper client of this member can read and change all \
              znodes (remove --zookeeper-skip-acl)"
         );
     }
-    let server = Arc::new(Server::new(
-        service.clone(),
-        options,
-        first.socket.address().map_or(0, |it| it.port()),
-    ));
+    let server = Arc::new(Server::new(service.clone(), options));
     // The server owns the service, so a strong reference would keep both alive.
     let weak = Arc::downgrade(&server);
     service.count_watches_with(Box::new(move |table| {
@@ -62,23 +60,12 @@ pub fn serve(
             }
         });
     };
-    for listener in listeners {
-        let address = tracing::field::display(&listener.socket);
-        tracing::info!(address, tls = listener.tls.is_some(), "serving ZooKeeper clients");
-        spawn(Box::pin(accept(server.clone(), service.connections().listen(listener))));
-    }
+    spawn(Box::pin(ports.serve(server.clone())));
     spawn(Box::pin(warn_of_auth(service.clone())));
     spawn(Box::pin(server.clone().renew_overdue()));
     spawn(Box::pin(server.clone().follow_elections()));
     spawn(Box::pin(server.clone().drain()));
     tasks.spawn(server.follow(updates));
-}
-
-async fn accept(server: Arc<Server>, mut acceptor: Acceptor) {
-    loop {
-        let server = server.clone();
-        acceptor.next().await.spawn(|accepted| connection::serve(server, accepted));
-    }
 }
 
 async fn warn_of_auth(service: Service) {

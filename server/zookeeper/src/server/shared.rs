@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -41,7 +42,8 @@ const READ_ONLY_DELAY_US: u64 = 2_000_000;
 pub(super) struct Server {
     pub(super) service: Service,
     pub(super) options: Arc<Options>,
-    pub(super) port: u16,
+    /// The first port for clients; 0 until it is open.
+    pub(super) port: AtomicU16,
     pub(super) started: Instant,
     /// The signal that a connection has proposed an entry.
     pub(super) proposed: Notify,
@@ -182,7 +184,7 @@ impl State {
 }
 
 impl Server {
-    pub(super) fn new(service: Service, options: Options, port: u16) -> Server {
+    pub(super) fn new(service: Service, options: Options) -> Server {
         let mut processor = Processor::new(Tree::default(), options.linearizable_reads);
         processor.enforce_quotas(options.enforce_quota);
         if options.read_only_mode {
@@ -202,7 +204,7 @@ impl Server {
         Server {
             service,
             options: Arc::new(options),
-            port,
+            port: AtomicU16::new(0),
             started: Instant::now(),
             proposed: Notify::new(),
             state,

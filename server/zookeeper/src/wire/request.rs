@@ -121,7 +121,7 @@ struct Decoder<'a> {
 
 impl Decoder<'_> {
     fn request(&mut self) -> Option<Request> {
-        if !self.auth.is_admitted() && ![opcode::AUTH, opcode::SASL].contains(&self.tag.opcode) {
+        if !self.auth.admits(self.tag.opcode) {
             (self.tag.zxid, self.tag.is_last) = (Some(0), true);
             return Some(Request::Read(Read::Reply(Err(Code::SessionClosedRequireAuth))));
         }

@@ -8,6 +8,7 @@ use tenure_store::znodes::{Connect, Password, TreeCommand};
 use tokio::time::timeout;
 
 use super::Connection;
+use crate::auth::Purpose;
 use crate::server::proposal::propose;
 use crate::wire::request::Handshake;
 
@@ -24,6 +25,9 @@ const MIN_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 impl Connection {
     /// Begins to open or resume the session. Returns whether the session is read-only.
     pub(super) async fn open_session(&mut self, handshake: &Handshake) -> io::Result<bool> {
+        if self.auth.purpose == Purpose::Import && handshake.session != 0 {
+            return Err(io::Error::other("the import port resumes no session"));
+        }
         let connect = self.connect_of(handshake);
         let identities = self.auth.identities().clone();
         let now = self.server.now();

@@ -1,0 +1,98 @@
+//! The ports of the front end, and the time at which they open.
+//!
+//! A member that is to take over ZooKeeper's address leaves that address alone until the import has
+//! completed. ZooKeeper can serve there until then, and no client is told too early that its
+//! session has expired.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tenure_net::{Listener, LogThrottle};
+use tokio::time::sleep;
+
+use super::connection;
+use super::shared::Server;
+use crate::auth::Purpose;
+
+/// The interval at which a member checks whether the import has completed, and tries to bind.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The bound sockets of the front end.
+pub struct Listeners {
+    /// The sockets for ZooKeeper's clients. Without any, the front end is disabled.
+    pub clients: Vec<Listener>,
+}
+
+/// A function that binds the sockets, or returns the reason why it cannot.
+pub type Bind =
+    Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<Listeners, String>> + Send>> + Send + Sync>;
+
+/// The ports on which the front end serves.
+pub enum Ports {
+    /// Ports that are open from the start.
+    Open(Listeners),
+    /// Ports that open once the cluster has znodes.
+    AfterImport {
+        /// The socket that accepts the import until then.
+        import: Listener,
+        /// The function that opens the ports.
+        bind: Bind,
+    },
+}
+
+impl Ports {
+    /// Accepts connections until the future is dropped.
+    pub(super) async fn serve(self, server: Arc<Server>) {
+        let listeners = match self {
+            Ports::Open(listeners) => listeners,
+            Ports::AfterImport { import, bind } => {
+                tracing::info!(
+                    address = %import.socket,
+                    "waiting for an import; the ZooKeeper ports open after it"
+                );
+                tokio::select! {
+                    listeners = bind_after_import(&server, &bind) => listeners,
+                    () = accept(&server, import, Purpose::Import) => return,
+                }
+            }
+        };
+        let first = listeners.clients.first().and_then(|listener| listener.socket.address());
+        server.port.store(first.map_or(0, |address| address.port()), Relaxed);
+        let clients = listeners.clients.into_iter().map(|listener| {
+            let address = tracing::field::display(&listener.socket);
+            tracing::info!(address, tls = listener.tls.is_some(), "serving ZooKeeper clients");
+            accept(&server, listener, Purpose::Clients)
+        });
+        join_all(clients).await;
+    }
+}
+
+async fn bind_after_import(server: &Server, bind: &Bind) -> Listeners {
+    let mut failures = LogThrottle::default();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let tree = server.lock().processor.tree().clone();
+        if !tree.is_populated() {
+            continue;
+        }
+        match bind().await {
+            Ok(listeners) => return listeners,
+            Err(error) => {
+                if let Some(times) = failures.record() {
+                    tracing::warn!(%error, times, "cannot open the ZooKeeper ports; retrying");
+                }
+            }
+        }
+    }
+}
+
+async fn accept(server: &Arc<Server>, listener: Listener, purpose: Purpose) {
+    let mut acceptor = server.service.connections().listen(listener);
+    loop {
+        let server = server.clone();
+        acceptor.next().await.spawn(move |accepted| connection::serve(server, accepted, purpose));
+    }
+}
