@@ -17,6 +17,7 @@ use crate::wire::jute::{Reader, put_acl_entry, put_bytes, put_frame, put_list, p
 use crate::wire::opcode;
 
 const SESSION_TIMEOUT_MS: i32 = 10_000;
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The timeout for connecting to a server, and for each request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -286,6 +287,21 @@ impl Client {
         let mut bytes = Vec::new();
         step.encode(&mut bytes);
         self.call(opcode::IMPORT, &|out| put_bytes(&bytes, out), |_| Some(())).await
+    }
+
+    /// Keeps the session alive until `work` completes, and returns its output.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the connection fails. `work` is then dropped.
+    pub async fn keep_alive<T>(&mut self, work: impl Future<Output = T>) -> Result<T, ClientError> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            if let Ok(output) = timeout(PING_INTERVAL, &mut work).await {
+                return Ok(output);
+            }
+            self.call(opcode::PING, &|_| (), |_| Some(())).await?;
+        }
     }
 
     /// Closes the session. Errors are ignored, since the session then expires by its timeout.

@@ -17,6 +17,7 @@ mod jaas;
 mod options;
 mod permission;
 mod server;
+pub mod site;
 mod wire;
 
 pub use client::{Client, ClientError};

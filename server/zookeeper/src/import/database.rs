@@ -81,6 +81,21 @@ impl Database {
         self.nodes.len()
     }
 
+    /// Returns the highest zxid that a client may have seen.
+    pub(super) fn highest_zxid(&self) -> i64 {
+        self.last_zxid.max(self.seen_zxid)
+    }
+
+    /// Returns the shortest timeout of the open sessions, in milliseconds.
+    pub fn min_timeout_ms(&self) -> Option<u32> {
+        self.timeouts_ms.values().copied().min()
+    }
+
+    /// Returns the number of open sessions.
+    pub fn session_count(&self) -> usize {
+        self.timeouts_ms.len()
+    }
+
     pub(super) fn insert(&mut self, record: Record) {
         if let Kind::Ephemeral(session) = record.meta.kind {
             self.ephemerals.insert((session, record.path.clone()));
@@ -127,10 +142,13 @@ impl Database {
                 self.last_zxid, self.snapshot_end
             ));
         }
+        // Siblings are mostly adjacent, which saves a lookup for each.
+        let mut last_parent = None;
         for path in self.nodes.keys() {
-            if !is_valid_path(path)
-                || parent_path(path).is_none_or(|parent| !self.nodes.contains_key(parent))
-            {
+            let exists =
+                |parent: &&[u8]| last_parent == Some(*parent) || self.nodes.contains_key(*parent);
+            last_parent = parent_path(path).filter(exists);
+            if !is_valid_path(path) || last_parent.is_none() {
                 return Err(format!(
                     "the znode {} has an invalid path, or no parent",
                     path.escape_ascii()

@@ -14,6 +14,8 @@ use crate::wire::jute::Reader;
 use crate::wire::opcode;
 
 const HEADER_BYTES: usize = 16;
+/// The position of the zxid in a record.
+const ZXID_OFFSET: usize = 12;
 
 /// The header of a transaction, which applies to all its operations.
 #[derive(Clone, Copy)]
@@ -21,6 +23,51 @@ struct Header {
     session: i64,
     zxid: i64,
     time_ms: i64,
+}
+
+/// Returns the zxid of the last transaction in a log file, or 0 if it has none.
+pub(super) fn last_zxid_in(bytes: Bytes) -> Result<i64, String> {
+    let mut last_zxid = 0;
+    for_each_record(bytes, &mut last_zxid, |record| {
+        let zxid = record.get(ZXID_OFFSET..).and_then(<[u8]>::first_chunk);
+        zxid.map(|bytes| i64::from_be_bytes(*bytes)).ok_or_else(|| "a record is malformed".into())
+    })?;
+    Ok(last_zxid)
+}
+
+/// Calls `visit` with each record of a log file, and stores the zxid that it returns in
+/// `last_zxid`. Returns whether the file is complete.
+fn for_each_record(
+    mut bytes: Bytes,
+    last_zxid: &mut i64,
+    mut visit: impl FnMut(&[u8]) -> Result<i64, String>,
+) -> Result<bool, String> {
+    // A crash may also leave a file without a header.
+    if bytes.len() < HEADER_BYTES || bytes.iter().all(|&byte| byte == 0) {
+        return Ok(true);
+    }
+    if !bytes.starts_with(b"ZKLG\0\0\0\x02") {
+        return Err("not a ZooKeeper transaction log, or an unsupported version".to_owned());
+    }
+    let mut reader = Reader(bytes.split_off(HEADER_BYTES));
+    loop {
+        let rest = reader.0.clone();
+        let checksum = reader.long();
+        let record = reader.bytes().filter(|record| !record.is_empty());
+        let is_end = |rest: &[u8]| rest.iter().all(|&byte| byte == 0);
+        match (record, reader.boolean()) {
+            (Some(record), Some(true))
+                if checksum == Some(adler2::adler32_slice(&record).into()) =>
+            {
+                *last_zxid = visit(&record)?;
+            }
+            // ZooKeeper pads its files with zeros.
+            _ if is_end(&rest) => return Ok(!rest.is_empty()),
+            (None, _) if rest.len() < 12 => return Ok(false),
+            (_, None | Some(false)) if is_end(&reader.0) => return Ok(false),
+            _ => return Err(format!("the record after zxid {last_zxid:#x} is damaged")),
+        }
+    }
 }
 
 impl Database {
@@ -34,34 +81,13 @@ impl Database {
     ///
     /// Fails if the file is not a transaction log, if a record is damaged or of an unknown type, or
     /// if transactions are missing.
-    pub fn replay(&mut self, mut bytes: Bytes) -> Result<bool, String> {
-        // A crash may also leave a file without a header.
-        if bytes.len() < HEADER_BYTES || bytes.iter().all(|&byte| byte == 0) {
-            return Ok(true);
-        }
-        if !bytes.starts_with(b"ZKLG\0\0\0\x02") {
-            return Err("not a ZooKeeper transaction log, or an unsupported version".to_owned());
-        }
-        let mut reader = Reader(bytes.split_off(HEADER_BYTES));
-        loop {
-            let rest = reader.0.clone();
-            let checksum = reader.long();
-            let record = reader.bytes().filter(|record| !record.is_empty());
-            let is_end = |rest: &[u8]| rest.iter().all(|&byte| byte == 0);
-            match (record, reader.boolean()) {
-                (Some(record), Some(true))
-                    if checksum == Some(adler2::adler32_slice(&record).into()) =>
-                {
-                    // The record is copied, so that a znode does not keep the whole file in memory.
-                    self.apply_record(Reader(Bytes::copy_from_slice(&record)))?;
-                }
-                // ZooKeeper pads its files with zeros.
-                _ if is_end(&rest) => return Ok(!rest.is_empty()),
-                (None, _) if rest.len() < 12 => return Ok(false),
-                (_, None | Some(false)) if is_end(&reader.0) => return Ok(false),
-                _ => return Err(format!("the record after zxid {:#x} is damaged", self.last_zxid)),
-            }
-        }
+    pub fn replay(&mut self, bytes: Bytes) -> Result<bool, String> {
+        let mut last_zxid = self.last_zxid;
+        for_each_record(bytes, &mut last_zxid, |record| {
+            // The record is copied, so that a znode does not keep the whole file in memory.
+            self.apply_record(Reader(Bytes::copy_from_slice(record)))?;
+            Ok(self.last_zxid)
+        })
     }
 
     fn apply_record(&mut self, mut reader: Reader) -> Result<(), String> {

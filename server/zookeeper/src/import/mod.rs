@@ -7,21 +7,22 @@
 mod acls;
 mod database;
 mod log;
+mod migration;
+mod quorum;
 mod snapshot;
+mod upload;
 
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use tenure_store::znodes::{Code, ImportStep, MAX_SESSIONS, Record};
+use tenure_store::znodes::Record;
 
 pub use self::database::Database;
-use crate::client::{Client, ClientError};
+pub use self::migration::Migration;
+pub use self::quorum::ServerFiles;
+pub use self::upload::load;
 
-/// Maximum size of the znodes in one import request. A request with a single znode may be larger.
-const CHUNK_BYTES: usize = 128 << 10;
-/// Maximum number of sessions in one import request.
-const CHUNK_SESSIONS: usize = 4096;
 const SNAPPY_MAGIC: &[u8] = b"\x82SNAPPY\0";
 
 /// An error of an import. The cluster is unchanged, or is restored when the importing session ends.
@@ -38,6 +39,9 @@ pub enum ImportError {
     /// The cluster has rejected the import, or the connection has failed.
     #[error("{0}")]
     Cluster(String),
+    /// The files do not prove that they have every committed transaction.
+    #[error("{0}")]
+    Unproven(String),
 }
 
 fn error_at(path: &Path, why: &dyn ToString) -> ImportError {
@@ -149,6 +153,20 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         database.warnings.push(error_at(log_dir, &why).to_string());
         database.end_with_snapshot();
     }
+    replay_logs(&mut database, &logs)?;
+    for (zxid, error) in skipped {
+        if zxid > database.last_zxid {
+            return Err(error);
+        }
+        database.warnings.push(format!("{error}; used an older snapshot and the log"));
+    }
+    database.seen_zxid = seen_zxid(data_dir);
+    database.verify().map_err(|why| error_at(data_dir, &why))?;
+    Ok(database)
+}
+
+/// Applies the transactions after the database's last one, from `logs` in the order of [`list`].
+fn replay_logs(database: &mut Database, logs: &[(i64, PathBuf)]) -> Result<(), ImportError> {
     // The last file that begins before the snapshot may contain transactions after the snapshot.
     for (_, path) in
         &logs[logs.iter().rposition(|(zxid, _)| *zxid <= database.last_zxid).unwrap_or(0)..]
@@ -164,90 +182,21 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
             ));
         }
     }
-    for (zxid, error) in skipped {
-        if zxid > database.last_zxid {
-            return Err(error);
-        }
-        database.warnings.push(format!("{error}; used an older snapshot and the log"));
-    }
-    // After an election, clients see the zxid of the new epoch even if it has no transaction.
-    for name in
-        ["currentEpoch", "acceptedEpoch", "version-2/currentEpoch", "version-2/acceptedEpoch"]
-    {
-        let epoch = fs::read_to_string(data_dir.join(name))
-            .ok()
-            .and_then(|text| text.trim().parse::<i32>().ok());
-        database.seen_zxid = database.seen_zxid.max(i64::from(epoch.unwrap_or(0)) << 32);
-    }
-    database.verify().map_err(|why| error_at(data_dir, &why))?;
-    Ok(database)
+    Ok(())
 }
 
-/// Loads the znodes and their sessions into a running cluster. After a failure, ending the client's
-/// session undoes the partial import.
-///
-/// # Errors
-///
-/// Returns [`ImportError::Cluster`] if the cluster already has znodes or other sessions, if the
-/// client lacks the permission ADMIN on `/`, if the data exceeds the cluster's limits, or if the
-/// connection fails.
-pub async fn load(database: &Database, client: &mut Client) -> Result<(), ImportError> {
-    let explain = |error: ClientError| {
-        let code =
-            if let ClientError::Refused(number) = error { Code::from_number(number) } else { None };
-        ImportError::Cluster(match code {
-            Some(Code::NotEmpty) => {
-                "the cluster has znodes already; an import needs an empty tree".to_owned()
-            }
-            Some(Code::NodeExists) => {
-                "the cluster has other sessions: stop its ZooKeeper clients, and wait for their \
-                 timeout"
-                    .to_owned()
-            }
-            Some(Code::QuotaExceeded) => "the tree does not fit: raise --quota-backend-bytes or \
-                 --memory-budget-bytes"
-                .to_owned(),
-            Some(Code::NoAuth) => {
-                "an import needs the permission ADMIN on / (see --digest)".to_owned()
-            }
-            Some(Code::Unimplemented) => "this server is not Tenure".to_owned(),
-            _ => format!("the import failed: {error}"),
-        })
-    };
-    let owners = database.owners();
-    if owners.len() >= MAX_SESSIONS {
-        let why = format!(
-            "{} sessions own ephemeral znodes, and a cluster has at most {MAX_SESSIONS}",
-            owners.len()
-        );
-        return Err(ImportError::Cluster(why));
-    }
-    client
-        .import(&ImportStep::Begin { last_zxid: database.last_zxid.max(database.seen_zxid) })
-        .await
-        .map_err(explain)?;
-    for chunk in owners.chunks(CHUNK_SESSIONS) {
-        client.import(&ImportStep::Sessions(chunk.to_vec())).await.map_err(explain)?;
-    }
-    let mut chunk = Vec::new();
-    let mut bytes = 0;
-    // A path sorts before all paths that begin with it, so parents come first. The root is sent
-    // last, because undoing an import does not restore the root's ACL.
-    let root = database.nodes.values().take(1);
-    let others = database.nodes.values().skip(1);
-    for record in others.chain(root) {
-        let acl_bytes: usize = record.acl.entries().map(|entry| 16 + entry.id.len()).sum();
-        let size =
-            96 + record.path.len() + record.data.as_ref().map_or(0, bytes::Bytes::len) + acl_bytes;
-        if bytes + size > CHUNK_BYTES {
-            client.import(&ImportStep::Nodes(std::mem::take(&mut chunk))).await.map_err(explain)?;
-            bytes = 0;
-        }
-        bytes += size;
-        chunk.push(record.clone());
-    }
-    client.import(&ImportStep::Nodes(chunk)).await.map_err(explain)?;
-    client.import(&ImportStep::End { timeout_ms: database.max_timeout_ms }).await.map_err(explain)
+/// Returns the epoch in a file such as `currentEpoch`, or 0 if there is no such file.
+fn read_epoch(data_dir: &Path, name: &str) -> i64 {
+    let read =
+        |directory: PathBuf| fs::read_to_string(directory.join(name)).ok()?.trim().parse().ok();
+    let epochs = [data_dir.to_owned(), data_dir.join("version-2")].into_iter().filter_map(read);
+    epochs.fold(0, i32::max).into()
+}
+
+/// Returns the first zxid of a server's newest epoch. After an election, clients see that zxid even
+/// if the epoch has no transaction.
+fn seen_zxid(data_dir: &Path) -> i64 {
+    read_epoch(data_dir, "currentEpoch").max(read_epoch(data_dir, "acceptedEpoch")) << 32
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ pub use acl::{Acl, AclEntry, Identity, Scheme, parse_network, perms};
 pub use command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
 pub use node::{Kind, MAX_TTL_MS, Meta, Node, Record, Stat, read_ahead};
 pub use outcome::{Change, Code, Effect, EventType, Outcome, Refusal, WriteResult};
-pub use path::{CONFIG_PATH, QUOTA_PATH, is_valid_path, parent_path};
+pub use path::{BUILT_IN, CONFIG_PATH, QUOTA_PATH, is_valid_path, parent_path};
 pub use quota::{Excess, Limit, Quota, QuotaMode, Usage};
 pub use sessions::MAX_SESSIONS;
 pub use tree::{Password, Session, Tree, grace_us};

@@ -8,7 +8,7 @@ pub const CONFIG_PATH: &[u8] = b"/zookeeper/config";
 pub const QUOTA_PATH: &[u8] = b"/zookeeper/quota";
 
 /// The paths of the built-in znodes, which every tree has and which cannot be deleted.
-pub(super) const BUILT_IN: [&[u8]; 4] = [b"/", SYSTEM_PATH, CONFIG_PATH, QUOTA_PATH];
+pub const BUILT_IN: [&[u8]; 4] = [b"/", SYSTEM_PATH, CONFIG_PATH, QUOTA_PATH];
 
 /// The size of the depth field that precedes the path in a sort key, in bytes.
 pub(super) const DEPTH_BYTES: usize = 4;

@@ -1,5 +1,7 @@
 //! `tenure zk`: reads and changes znodes, and imports ZooKeeper's data files.
 
+mod migrate;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -135,6 +137,8 @@ enum ZkCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Take over from a running ZooKeeper ensemble, so that its clients keep their sessions
+    Migrate(migrate::MigrateArguments),
 }
 
 /// Validates a znode path. For an invalid path, a server would only report that there is no such
@@ -157,48 +161,49 @@ pub(crate) fn main(arguments: &ZkArguments) -> ExitCode {
 }
 
 fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
-    let ZkArguments { server, digest, ca_file, cert_file, key_file, command } = arguments;
+    let command = &arguments.command;
+    if let ZkCommand::Migrate(migration) = command {
+        let migrated = runtime()?.block_on(migrate::run(migration, arguments.connect()));
+        return migrated.map(|()| Vec::new());
+    }
     // Read the files before the session is opened: reading may take longer than the session
     // timeout.
     let mut database = Database::default();
     if let ZkCommand::Import { data_dir, log_dir, dry_run } = command {
         database = import::read(data_dir, log_dir.as_ref().unwrap_or(data_dir))?;
-        for warning in &database.warnings {
-            eprintln!("Warning: {warning}");
-        }
-        let digest = if database.is_verified {
-            "ZooKeeper's digest matches"
-        } else {
-            "not verified by a digest"
-        };
-        stdout::print_line(&format!(
-            "read {} znodes up to zxid {:#x}; {digest}",
-            database.node_count(),
-            database.last_zxid
-        ));
+        migrate::report(&database);
         if *dry_run {
             return Ok(Vec::new());
         }
     }
-    let trusted_ca_file = ca_file.clone();
-    let cert_file = cert_file.clone();
-    let key_file = key_file.clone();
-    let mut settings = TlsSettings::default();
-    (settings.cert_file, settings.key_file, settings.trusted_ca_file) =
-        (cert_file, key_file, trusted_ca_file);
-    let tls = Tls::for_urls(&settings, &TlsProtocol::lenient(), &[])?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let mut client = Client::connect(server, &tls).await.context(
-            "cannot open a session (check --server; the cluster may have no leader, \
-             or be importing)",
-        )?;
-        if let Some(credentials) = digest {
-            client.authenticate(credentials).await?;
-        }
+    runtime()?.block_on(async {
+        let mut client = arguments.connect().await?;
         let output = execute(&mut client, command, &database).await;
         client.close().await;
         output
     })
+}
+
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+impl ZkArguments {
+    async fn connect(&self) -> anyhow::Result<Client> {
+        let mut settings = TlsSettings::default();
+        settings.cert_file.clone_from(&self.cert_file);
+        settings.key_file.clone_from(&self.key_file);
+        settings.trusted_ca_file.clone_from(&self.ca_file);
+        let tls = Tls::for_urls(&settings, &TlsProtocol::lenient(), &[])?;
+        let mut client = Client::connect(&self.server, &tls).await.context(
+            "cannot open a session (check --server; the cluster may have no leader, \
+             or be importing)",
+        )?;
+        if let Some(credentials) = &self.digest {
+            client.authenticate(credentials).await?;
+        }
+        Ok(client)
+    }
 }
 
 async fn execute(
@@ -239,6 +244,7 @@ async fn execute(
         ZkCommand::Delete { path, if_version } => {
             (path, client.delete(path, if_version.unwrap_or(-1)).await.map(|()| Vec::new()))
         }
+        ZkCommand::Migrate(_) => unreachable!("this command opens its own session"),
         ZkCommand::Import { .. } => {
             import::load(database, client).await?;
             return Ok(line("imported; clients can connect now".to_owned()));
