@@ -14,6 +14,9 @@ use crate::listeners::ListenError;
 /// An error that has kept a member from starting, or has stopped it.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
+    /// The JAAS file asks for Kerberos, which cannot be used.
+    #[error(transparent)]
+    Kerberos(#[from] tenure_zookeeper::KerberosError),
     /// The settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),

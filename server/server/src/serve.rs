@@ -264,6 +264,9 @@ async fn zookeeper_ports(
     config: &Config,
     client_tls: Option<Arc<Tls>>,
 ) -> Result<Ports, ServeError> {
+    if let Some(kerberos) = &config.zookeeper.kerberos {
+        kerberos.start().await?;
+    }
     let tls = zookeeper_tls(config)?.or(client_tls);
     Ok(listeners::for_zookeeper(config, tls).await?)
 }

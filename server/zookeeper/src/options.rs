@@ -8,6 +8,7 @@ use tenure_net::Url;
 use tenure_store::znodes::Scheme;
 
 use crate::digest::{DigestAlgorithm, hash_len};
+use crate::kerberos::Kerberos;
 
 /// An address for ZooKeeper clients: `tcp://host:port` or `tls://host:port`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -97,6 +98,8 @@ pub struct Options {
     pub digest_algorithm: DigestAlgorithm,
     /// The passwords of the SASL DIGEST-MD5 users, by user name.
     pub sasl_users: BTreeMap<String, String>,
+    /// The verifier of Kerberos logins, if they are accepted.
+    pub kerberos: Option<Kerberos>,
     /// The digest id of a super user, which passes every ACL check.
     pub super_digest: Option<String>,
     /// The SASL users that pass every ACL check, in addition to the user `super`.
@@ -130,6 +133,7 @@ impl Default for Options {
             skip_acl: false,
             digest_algorithm: DigestAlgorithm::default(),
             sasl_users: BTreeMap::new(),
+            kerberos: None,
             super_digest: None,
             super_users: Vec::new(),
             x509_super_user: None,
@@ -155,7 +159,7 @@ impl Options {
     pub fn offers(&self, scheme: Scheme) -> bool {
         match scheme {
             Scheme::Digest | Scheme::Ip => true,
-            Scheme::Sasl => !self.sasl_users.is_empty(),
+            Scheme::Sasl => !self.sasl_users.is_empty() || self.kerberos.is_some(),
             Scheme::X509 => self.has_certificates && self.client_auth != Some(ClientAuth::None),
             Scheme::World | Scheme::Super => false,
         }

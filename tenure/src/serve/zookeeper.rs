@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use tenure_zookeeper::{Address, ClientAuth, JaasError, JaasFile, Options, Scheme};
+use tenure_zookeeper::{
+    Address, ClientAuth, JaasError, JaasFile, Kerberos, NameRules, Options, Scheme, ShortNames,
+};
 
 /// The flags of `serve` that configure the ZooKeeper front end.
 #[derive(Clone, Debug, Args)]
@@ -78,13 +80,22 @@ pub(super) struct ZooKeeperArguments {
     /// SHA-512, SHA3-256, SHA3-384 or SHA3-512
     #[arg(long, value_name = "NAME", default_value = "SHA-1")]
     zookeeper_digest_algorithm: tenure_zookeeper::DigestAlgorithm,
-    /// A JAAS file that lists the users of SASL DIGEST-MD5. In a password, ${NAME} stands for an
-    /// environment variable
+    /// A JAAS file that lists the users of SASL DIGEST-MD5, or names a Kerberos keytab. ${NAME}
+    /// stands for an environment variable
     #[arg(long, value_name = "FILE", value_parser = jaas_file)]
     zookeeper_jaas_file: Option<JaasFile>,
     /// The section of the JAAS file that lists the users, as zookeeper.sasl.serverconfig
     #[arg(long, value_name = "NAME", default_value = "Server")]
     zookeeper_jaas_section: String,
+    /// Leave the host out of a Kerberos client's id, as kerberos.removeHostFromPrincipal
+    #[arg(long)]
+    zookeeper_kerberos_remove_host: bool,
+    /// Leave the realm out of a Kerberos client's id, as kerberos.removeRealmFromPrincipal
+    #[arg(long)]
+    zookeeper_kerberos_remove_realm: bool,
+    /// The rules for the first part of a Kerberos client's id, as zookeeper.security.auth_to_local
+    #[arg(long, value_name = "RULES", default_value = "DEFAULT")]
+    zookeeper_kerberos_auth_to_local: NameRules,
     /// The digest id that passes every ACL check: USER:BASE64(HASH(USER:PASSWORD))
     #[arg(long, value_name = "ID", value_parser = tenure_zookeeper::super_digest)]
     zookeeper_super_digest: Option<String>,
@@ -148,6 +159,17 @@ impl ZooKeeperArguments {
         file.sasl_users(&self.zookeeper_jaas_section, |name| std::env::var(name).ok())
     }
 
+    fn kerberos(&self) -> Result<Option<Kerberos>, JaasError> {
+        let Some(file) = &self.zookeeper_jaas_file else { return Ok(None) };
+        let keytab = file.keytab(&self.zookeeper_jaas_section, |name| std::env::var(name).ok())?;
+        let names = ShortNames {
+            rules: self.zookeeper_kerberos_auth_to_local.clone(),
+            removes_host: self.zookeeper_kerberos_remove_host,
+            removes_realm: self.zookeeper_kerberos_remove_realm,
+        };
+        Ok(keytab.map(|keytab| Kerberos::new(keytab, names)))
+    }
+
     pub(super) fn options(&self) -> Result<Options, JaasError> {
         Ok(Options {
             min_session_timeout_ms: self.zookeeper_min_session_timeout as u32,
@@ -160,6 +182,7 @@ impl ZooKeeperArguments {
             skip_acl: self.zookeeper_skip_acl,
             digest_algorithm: self.zookeeper_digest_algorithm,
             sasl_users: self.sasl_users()?,
+            kerberos: self.kerberos()?,
             super_digest: self.zookeeper_super_digest.clone(),
             super_users: self.zookeeper_super_user.clone(),
             x509_super_user: self.zookeeper_x509_super_user.clone(),

@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Scheme, parse_network};
 
+use crate::kerberos::Step;
 use crate::options::Options;
 use crate::wire::jute::RawAclEntry;
 use crate::wire::opcode;
@@ -41,6 +42,10 @@ pub(crate) struct Auth {
     identities: Arc<[Identity]>,
     /// The nonce of the SASL challenge that awaits the client's response.
     nonce: Option<String>,
+    /// The id of the Kerberos login that awaits the client's next token.
+    kerberos_login: Option<u64>,
+    /// The helper's result for the token of the next request.
+    kerberos_step: Option<Step>,
     /// The members of `identities` that serve only for ACL checks, such as the wildcard
     /// [`Options::any_sasl_user`]. They are left out of the client's own identities, for example
     /// when an ACL with the scheme `auth` is resolved.
@@ -77,6 +82,8 @@ impl Auth {
             options,
             identities: identities.into_iter().collect(),
             nonce: None,
+            kerberos_login: None,
+            kerberos_step: None,
             implied,
             login,
         }
@@ -176,7 +183,41 @@ impl Auth {
         }
         let is_required = self.options.required_schemes.contains(&Scheme::Sasl);
         let refusal = if is_required { Code::SessionClosedRequireAuth } else { Code::AuthFailed };
-        self.step_digest_md5(token).map(Some).ok_or(refusal)
+        self.kerberos_login = None;
+        match self.kerberos_step.take() {
+            None => self.step_digest_md5(token).map(Some),
+            Some(Step::Continue(login, token)) => {
+                self.kerberos_login = Some(login);
+                Some(Some(token))
+            }
+            // The Java client takes only a null token as the end.
+            Some(Step::Done(user)) => {
+                self.login = Some(format!("sasl:{user}"));
+                self.add_sasl_user(user).map(|()| None)
+            }
+            Some(Step::Refused(_)) => None,
+        }
+        .ok_or(refusal)
+    }
+
+    /// Whether the next SASL `token` belongs to a Kerberos login, and has no result yet. A login
+    /// with DIGEST-MD5 begins with an empty token.
+    pub(crate) fn needs_kerberos(&self, token: &[u8]) -> bool {
+        let begins_digest = token.is_empty()
+            && self.kerberos_login.is_none()
+            && !self.options.sasl_users.is_empty();
+        self.admits(opcode::SASL)
+            && self.kerberos_step.is_none()
+            && self.nonce.is_none()
+            && !begins_digest
+    }
+
+    pub(crate) fn kerberos_login(&self) -> Option<u64> {
+        self.kerberos_login
+    }
+
+    pub(crate) fn set_kerberos_step(&mut self, step: Step) {
+        self.kerberos_step = Some(step);
     }
 
     fn step_digest_md5(&mut self, token: &[u8]) -> Option<Vec<u8>> {
@@ -189,6 +230,10 @@ impl Auth {
         };
         self.login = sasl::claimed_user(token).map(|user| format!("sasl:{user}"));
         let (user, proof) = sasl::verify(token, &nonce, &self.options.sasl_users)?;
+        self.add_sasl_user(user).map(|()| proof)
+    }
+
+    fn add_sasl_user(&mut self, user: String) -> Option<()> {
         if user == SASL_SUPERUSER || self.options.super_users.contains(&user) {
             self.insert(Scheme::Super, Vec::new()).ok()?;
         }
@@ -198,7 +243,7 @@ impl Auth {
             self.implied.extend((any != user).then_some(wildcard));
             self.insert(Scheme::Sasl, any.into_bytes()).ok()?;
         }
-        self.insert(Scheme::Sasl, user.into_bytes()).ok().map(|()| proof)
+        self.insert(Scheme::Sasl, user.into_bytes()).ok()
     }
 
     fn insert(&mut self, scheme: Scheme, id: Vec<u8>) -> Result<(), Code> {

@@ -10,12 +10,17 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use self::tokens::{Token, Tokens};
+use crate::kerberos::Keytab;
 
 const CONTROL_FLAGS: [&str; 4] = ["REQUIRED", "REQUISITE", "SUFFICIENT", "OPTIONAL"];
 
-/// The options of a section, by name. An option overrides the earlier ones of the same name, also
-/// those of other login modules.
-type Section = BTreeMap<String, String>;
+#[derive(Clone, Default)]
+struct Section {
+    /// The options by name. An option overrides the earlier ones of the same name, also those of
+    /// other login modules.
+    options: BTreeMap<String, String>,
+    has_kerberos_module: bool,
+}
 
 /// The reason why a JAAS file cannot be used. The messages contain no passwords.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -34,9 +39,12 @@ pub enum JaasError {
     /// No section has this name.
     #[error("there is no section `{0}`; --zookeeper-jaas-section names another one")]
     MissingSection(String),
-    /// The section of this name has no users.
-    #[error("the section `{0}` has no option user_NAME=\"password\"; Kerberos is not supported")]
+    /// The section of this name has neither users nor Kerberos.
+    #[error("the section `{0}` has no option user_NAME=\"password\", and no Krb5LoginModule")]
     NoUsers(String),
+    /// A `Krb5LoginModule` lacks this option, or the option has a variable that is not set.
+    #[error("Krb5LoginModule needs the option {0}, and an environment variable for each ${{NAME}}")]
+    KerberosOption(&'static str),
     /// The password of this user has a `${NAME}` whose variable is not set.
     #[error(
         "the password of `{0}` refers to a system property of Java as ${{NAME}}: set the \
@@ -88,15 +96,16 @@ impl JaasFile {
     ///
     /// # Errors
     ///
-    /// Fails if the section is missing or has no users, or if a password's variables are not set.
+    /// Fails if the section is missing or has neither users nor Kerberos, or if a password's
+    /// variables are not set.
     pub fn sasl_users(
         &self,
         section: &str,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<BTreeMap<String, String>, JaasError> {
-        let missing = || JaasError::MissingSection(section.to_owned());
+        let Section { options, has_kerberos_module } = self.section(section)?;
         let mut users = BTreeMap::new();
-        for (option, template) in self.sections.get(section).ok_or_else(missing)? {
+        for (option, template) in options {
             let Some(user) = option.strip_prefix("user_") else { continue };
             let password = expand(template, &variable)
                 .ok_or_else(|| JaasError::UnsetVariable(user.to_owned()))?;
@@ -105,10 +114,37 @@ impl JaasFile {
             }
             users.insert(user.to_owned(), password);
         }
-        if users.is_empty() {
+        if users.is_empty() && !has_kerberos_module {
             return Err(JaasError::NoUsers(section.to_owned()));
         }
         Ok(users)
+    }
+
+    /// Returns the keytab and the principal of the `Krb5LoginModule` in `section`, if it has one.
+    /// `variable` is used as in [`JaasFile::sasl_users`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the section is missing, or the module lacks `keyTab` or `principal`.
+    pub fn keytab(
+        &self,
+        section: &str,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Option<Keytab>, JaasError> {
+        let Section { options, has_kerberos_module: true } = self.section(section)? else {
+            return Ok(None);
+        };
+        let option = |name| {
+            let value = options.get(name).and_then(|template| expand(template, &variable));
+            value.ok_or(JaasError::KerberosOption(name))
+        };
+        let path = option("keyTab")?;
+        let path = ["file:", "FILE:"].iter().find_map(|it| path.strip_prefix(it)).unwrap_or(&path);
+        Ok(Some(Keytab { path: path.into(), principal: option("principal")? }))
+    }
+
+    fn section(&self, name: &str) -> Result<&Section, JaasError> {
+        self.sections.get(name).ok_or_else(|| JaasError::MissingSection(name.to_owned()))
     }
 }
 
@@ -141,9 +177,10 @@ struct Parser<'a> {
 impl Parser<'_> {
     /// Parses the part of a section after its name: `{ MODULE FLAG NAME=VALUE …; … };`.
     fn section(&mut self) -> Result<Section, JaasError> {
-        let mut options = Section::new();
+        let mut section = Section::default();
         self.sign('{', "`{`")?;
-        while self.text_until('}', "a login module or `}`")?.is_some() {
+        while let Some(module) = self.text_until('}', "a login module or `}`")? {
+            section.has_kerberos_module |= module.ends_with(".Krb5LoginModule");
             let is_flag = |word: &str| CONTROL_FLAGS.contains(&word.to_uppercase().as_str());
             if !matches!(self.tokens.read(), Token::Text(word) if is_flag(&word)) {
                 return Err(self.expected("required, requisite, sufficient or optional"));
@@ -153,11 +190,11 @@ impl Parser<'_> {
                 let Token::Text(value) = self.tokens.read() else {
                     return Err(self.expected("a value in double quotes"));
                 };
-                options.insert(name, value);
+                section.options.insert(name, value);
             }
         }
         self.sign(';', "`;` after `}`")?;
-        Ok(options)
+        Ok(section)
     }
 
     /// Reads a word or a string, or returns `None` after reading the character `end`.
@@ -216,6 +253,21 @@ mod tests {
     }
 
     #[test]
+    fn kerberos_needs_a_keytab_and_a_principal() {
+        let keytab = |options: &str| {
+            let file = JaasFile::parse(&format!("S {{ x.Krb5LoginModule required {options}; }};"))?;
+            file.keytab("S", |name| (name == "host").then(|| "zk1".to_owned()))
+        };
+        let expected = Keytab { path: "/k".into(), principal: "zookeeper/zk1".to_owned() };
+        assert_eq!(keytab(r#"keyTab="file:/k" principal="zookeeper/${host}""#), Ok(Some(expected)));
+        assert_eq!(keytab(r#"keyTab="/k""#), Err(JaasError::KerberosOption("principal")));
+        assert_eq!(
+            keytab(r#"keyTab="${x}" principal=a"#),
+            Err(JaasError::KerberosOption("keyTab"))
+        );
+    }
+
+    #[test]
     fn escapes_and_comments_end_a_password_as_in_java() {
         assert_eq!(password(r#""a\tb\101\477\q""#), Ok("a\tbA'7q".to_owned()));
         assert_eq!(password("abc/def\n"), Ok("abc".to_owned()));
@@ -225,7 +277,7 @@ mod tests {
     fn an_error_says_what_is_missing() {
         for (text, message) in [
             ("", "there is no section `Server`"),
-            ("Server { x.Krb5LoginModule required useKeyTab=true; };", "has no option user_NAME"),
+            ("Server { x.LdapLoginModule required debug=true; };", "has no option user_NAME"),
             ("Server {\n x required user_a=123; };", "line 2: expected a value in double quotes"),
             ("Server { x required user_a='b'; };", "line 1: expected a value in double quotes"),
             ("Server { x required user_a=\"b\"\n\n};", "line 3: expected an option or `;`"),

@@ -3,6 +3,7 @@
 
 mod handshake;
 mod input;
+mod login;
 mod output;
 
 use std::collections::VecDeque;
@@ -216,6 +217,9 @@ impl Connection {
         let is_read_only = self.open_session(handshake).await?;
         let (mut reader, mut writer) = tokio::io::split(stream);
         loop {
+            if self.kerberos_token().is_some() {
+                Box::pin(self.step_kerberos()).await?;
+            }
             let started = Instant::now();
             let usage = self.exchange();
             self.encode(handshake.accepts_read_only.map(|_| is_read_only)).await?;
@@ -239,7 +243,7 @@ impl Connection {
                 return Ok(());
             }
             let has_room = self.stage == Stage::Open && usage.request_bytes < MAX_QUEUED_BYTES;
-            if has_room && is_idle && self.is_paused {
+            if has_room && (is_idle && self.is_paused || self.kerberos_token().is_some()) {
                 continue;
             }
             let reads = has_room && !self.is_paused;

@@ -47,7 +47,7 @@ impl Connection {
         let mut defers_records = self.server.service.recorder().only_counts_reads();
         while self.stage == Stage::Open {
             self.is_paused = queued_bytes >= MAX_QUEUED_BYTES;
-            if self.is_paused {
+            if self.is_paused || self.kerberos_token().is_some() {
                 break;
             }
             let max_bytes = self.max_frame_bytes();
