@@ -54,6 +54,13 @@
       </dependencies>
     </profile>
     <profile>
+      <id>admin-server</id>
+      <dependencies>
+        <dependency><groupId>org.eclipse.jetty.ee10</groupId><artifactId>jetty-ee10-servlet</artifactId><version>12.1.12</version></dependency>
+        <dependency><groupId>com.fasterxml.jackson.core</groupId><artifactId>jackson-databind</artifactId><version>2.22.3</version></dependency>
+      </dependencies>
+    </profile>
+    <profile>
       <id>zookeeper-3.4</id>
       <dependencies>
         <dependency><groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.4.14</version></dependency>

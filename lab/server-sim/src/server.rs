@@ -561,6 +561,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         snapshot_count: 10_000,
         snapshot_catchup_entries: 5000,
         listen_zookeeper_urls: Vec::new(),
+        listen_zookeeper_admin_urls: Vec::new(),
         listen_zookeeper_import_url: None,
         advertise_zookeeper_url: None,
         zookeeper: tenure_zookeeper::Options::default(),

@@ -149,6 +149,8 @@ pub struct Config {
     pub snapshot_catchup_entries: u64,
     /// The addresses on which the member listens for ZooKeeper clients. There are none by default.
     pub listen_zookeeper_urls: Vec<Address>,
+    /// The URLs of ZooKeeper's AdminServer. There are none by default.
+    pub listen_zookeeper_admin_urls: Vec<Url>,
     /// The address that accepts an import. If there is one, the member opens its other ZooKeeper
     /// ports only once the cluster has znodes.
     pub listen_zookeeper_import_url: Option<Address>,
@@ -291,9 +293,9 @@ pub enum ConfigError {
     /// with.
     #[error("--{0} needs --listen-zookeeper-urls")]
     NoZooKeeperPort(&'static str),
-    /// The import port is encrypted, but no port for ZooKeeper clients is.
-    #[error("a tls:// --listen-zookeeper-import-url needs one in --listen-zookeeper-urls too")]
-    ImportPortTls,
+    /// Such a port is encrypted, and would share the TLS settings of a client port that has none.
+    #[error("TLS in --{0} needs a tls:// address in --listen-zookeeper-urls")]
+    NoZooKeeperTls(&'static str),
     /// A flag that must be positive is zero.
     #[error("--{flag} must be at least 1")]
     Zero {
@@ -400,13 +402,16 @@ impl Config {
     }
 
     fn check_zookeeper(&self) -> Result<(), ConfigError> {
-        if let Some(import) = &self.listen_zookeeper_import_url {
-            let mut urls = self.listen_zookeeper_urls.iter().map(Address::url);
+        let has_tls = self.listen_zookeeper_urls.iter().any(|it| it.url().is_encrypted());
+        let import = self.listen_zookeeper_import_url.iter().map(Address::url);
+        let import = import.map(|url| ("listen-zookeeper-import-url", url));
+        let admin = self.listen_zookeeper_admin_urls.iter();
+        for (flag, url) in import.chain(admin.map(|url| ("listen-zookeeper-admin-urls", url))) {
             if self.listen_zookeeper_urls.is_empty() {
-                return Err(ConfigError::NoZooKeeperPort("listen-zookeeper-import-url"));
+                return Err(ConfigError::NoZooKeeperPort(flag));
             }
-            if import.url().is_encrypted() && !urls.any(Url::is_encrypted) {
-                return Err(ConfigError::ImportPortTls);
+            if url.is_encrypted() && !has_tls {
+                return Err(ConfigError::NoZooKeeperTls(flag));
             }
         }
         if self.zookeeper.min_session_timeout_ms > self.zookeeper.max_session_timeout_ms {

@@ -86,7 +86,11 @@ async fn bind_zookeeper(config: &Config, tls: Option<&Arc<Tls>>) -> Result<Liste
             listeners.push(listener);
         }
     }
-    Ok(Listeners { clients: listeners })
+    let mut admin = Vec::new();
+    for url in &config.listen_zookeeper_admin_urls {
+        admin.push(open(config, url, tls, "probes", "listen-zookeeper-admin-urls").await?);
+    }
+    Ok(Listeners { clients: listeners, admin })
 }
 
 /// Returns the sockets of the ZooKeeper front end that are bound from the start.

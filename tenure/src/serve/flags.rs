@@ -418,6 +418,7 @@ impl ServeArguments {
                 DEFAULT_CATCHUP_ENTRIES,
             ),
             listen_zookeeper_urls: self.zookeeper.listen_zookeeper_urls.0.clone(),
+            listen_zookeeper_admin_urls: self.zookeeper.listen_zookeeper_admin_urls.clone(),
             listen_zookeeper_import_url: self.zookeeper.listen_zookeeper_import_url.clone(),
             advertise_zookeeper_url: self.zookeeper.advertise_zookeeper_url.clone(),
             zookeeper: self.zookeeper.options().map_err(ConfigError::Jaas)?,

@@ -23,6 +23,10 @@ pub(super) struct ZooKeeperArguments {
         value_parser = addresses
     )]
     pub(super) listen_zookeeper_urls: Addresses,
+    /// Where to serve the read-only commands of ZooKeeper's AdminServer, separated by commas:
+    /// http://HOST:PORT or https://HOST:PORT [default: none]
+    #[arg(long, value_name = "URLS", value_delimiter = ',')]
+    pub(super) listen_zookeeper_admin_urls: Vec<tenure_net::Url>,
     /// Where to accept `tenure zk migrate`, without a login. The other ZooKeeper ports stay closed
     /// until the import has completed, so they may have ZooKeeper's own addresses [default: none]
     #[arg(long, value_name = "URL")]

@@ -1,5 +1,6 @@
 //! The four-letter words, which health checks and monitoring send instead of a handshake.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::shared::{LastResponse, Peer, Server};
 use super::statistics::{Statistics, Summary};
 use crate::wire::opcode;
 
-const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
+pub(super) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 /// All four-letter words that ZooKeeper defines.
 const WORDS: [&str; 18] = [
@@ -30,7 +31,7 @@ pub(super) async fn respond(server: &Arc<Server>, word: [u8; 4]) -> Option<Strin
         return Some(format!("{word} is not executed because it is not in the whitelist.\n"));
     }
     let is_read_only = server.is_read_only();
-    let is_serving = is_read_only || server.service.leadership().borrow().is_available();
+    let is_serving = server.is_serving();
     let failed = |error| format!("{word} is not executed: {error}\n");
     Some(match word {
         "ruok" => "imok".to_owned(),
@@ -42,7 +43,10 @@ pub(super) async fn respond(server: &Arc<Server>, word: [u8; 4]) -> Option<Strin
         _ if !is_serving => NOT_SERVING.to_owned(),
         "srvr" => summary(server, ""),
         "stat" => summary(server, &format!("Clients:\n{}", connections(server, false))),
-        "mntr" => monitoring::report(server).await,
+        "mntr" => {
+            let line = |(key, value)| format!("zk_{key}\t{value}\n");
+            monitoring::values(server).await.into_iter().map(line).collect()
+        }
         "conf" => configuration(server),
         "cons" => connections(server, true),
         "wchs" => watches(server),
@@ -120,6 +124,12 @@ fn watches(server: &Server) -> String {
     )
 }
 
+/// Returns a watched path as text. A client can watch an invalid path, such as one with a newline.
+pub(super) fn printable(path: &[u8]) -> Cow<'_, str> {
+    let valid = str::from_utf8(path).ok().filter(|_| is_valid_path(path));
+    valid.map_or_else(|| escape_key(path), Into::into)
+}
+
 /// Lists the watched paths of each session or, if `by_path`, the watching sessions of each path.
 async fn list_watches(server: &Arc<Server>, by_path: bool) -> Result<String, Error> {
     let pool = server.service.pool();
@@ -132,9 +142,7 @@ async fn list_watches(server: &Arc<Server>, by_path: bool) -> Result<String, Err
         for (session, paths) in watchers {
             let session = format!("{session:#x}");
             for path in paths {
-                // A client can watch an invalid path, such as one with a newline.
-                let valid = str::from_utf8(&path).ok().filter(|_| is_valid_path(&path));
-                let path = valid.map_or_else(|| escape_key(&path), Into::into);
+                let path = printable(&path);
                 let (group, item) = if by_path { (&*path, &*session) } else { (&*session, &*path) };
                 let _ = write!(groups.entry(group.to_owned()).or_default(), "\n\t{item}");
             }

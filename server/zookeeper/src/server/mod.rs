@@ -3,6 +3,7 @@
 
 mod address_limit;
 mod admin;
+mod admin_server;
 mod config_node;
 mod connection;
 mod monitoring;

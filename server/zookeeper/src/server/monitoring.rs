@@ -2,7 +2,7 @@
 //! ZooKeeper's internal queues and its JVM have no counterpart.
 
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 
 use tenure_service::AuthReadiness;
 use tenure_service::admission::fd_budget;
@@ -45,11 +45,11 @@ pub(super) fn load(server: &Server) -> (u64, f64, u64, usize) {
     (latency_us.min / 1000, latency_us.average() as f64 / 1e3, latency_us.max / 1000, outstanding)
 }
 
-/// Returns the response to `mntr`.
-pub(super) async fn report(server: &Server) -> String {
+/// Returns the keys of `mntr`, without their prefix, and their values.
+pub(super) async fn values(server: &Server) -> Vec<(String, String)> {
     let statistics = server.lock().statistics.clone();
     let mode = mode(server);
-    let mut report = Report(String::new());
+    let mut report = Report(Vec::new());
     report.put("version", VERSION);
     report.put("server_state", mode);
     if !["standalone", "read-only"].contains(&mode) {
@@ -65,7 +65,7 @@ pub(super) async fn report(server: &Server) -> String {
     report.0
 }
 
-struct Report(String);
+struct Report(Vec<(String, String)>);
 
 impl Report {
     fn put_peer(&mut self, server: &Server, mode: &str) {
@@ -229,6 +229,6 @@ impl Report {
     }
 
     fn put(&mut self, key: impl Display, value: impl Display) {
-        let _ = writeln!(self.0, "zk_{key}\t{value}");
+        self.0.push((key.to_string(), value.to_string()));
     }
 }

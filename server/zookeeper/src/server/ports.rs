@@ -13,8 +13,8 @@ use futures_util::future::join_all;
 use tenure_net::{Listener, LogThrottle};
 use tokio::time::sleep;
 
-use super::connection;
 use super::shared::Server;
+use super::{admin_server, connection};
 use crate::auth::Purpose;
 
 /// The interval at which a member checks whether the import has completed, and tries to bind.
@@ -24,6 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Listeners {
     /// The sockets for ZooKeeper's clients. Without any, the front end is disabled.
     pub clients: Vec<Listener>,
+    /// The sockets of the AdminServer.
+    pub admin: Vec<Listener>,
 }
 
 /// A function that binds the sockets, or returns the reason why it cannot.
@@ -66,7 +68,11 @@ impl Ports {
             tracing::info!(address, tls = listener.tls.is_some(), "serving ZooKeeper clients");
             accept(&server, listener, Purpose::Clients)
         });
-        join_all(clients).await;
+        let admin = listeners.admin.into_iter().map(|listener| {
+            tracing::info!(address = %listener.socket, "serving ZooKeeper's AdminServer");
+            accept_probes(&server, listener)
+        });
+        tokio::join!(join_all(clients), join_all(admin));
     }
 }
 
@@ -94,5 +100,13 @@ async fn accept(server: &Arc<Server>, listener: Listener, purpose: Purpose) {
     loop {
         let server = server.clone();
         acceptor.next().await.spawn(move |accepted| connection::serve(server, accepted, purpose));
+    }
+}
+
+async fn accept_probes(server: &Arc<Server>, listener: Listener) {
+    let mut acceptor = server.service.connections().listen(listener);
+    loop {
+        let server = server.clone();
+        acceptor.next().await.spawn(|accepted| admin_server::serve(server, accepted));
     }
 }

@@ -66,6 +66,7 @@ pub(super) struct State {
 }
 
 /// The part of a connection's state that other tasks use: its wake-up signal and its statistics.
+#[derive(Clone)]
 pub(super) struct Peer {
     pub(super) remote: RemoteAddr,
     pub(super) ready: Arc<Notify>,
@@ -247,6 +248,11 @@ impl Server {
                 table.add(&origin, &path, &Load { watches: 1, ..Load::default() });
             }
         });
+    }
+
+    /// Whether the member serves clients, at least with reads.
+    pub(super) fn is_serving(&self) -> bool {
+        self.is_read_only() || self.service.leadership().borrow().is_available()
     }
 
     /// Whether the member is in read-only mode.
