@@ -1,5 +1,6 @@
 //! `tenure zk`: reads and changes znodes, and imports ZooKeeper's data files.
 
+mod convert;
 mod migrate;
 
 use std::path::PathBuf;
@@ -137,6 +138,8 @@ enum ZkCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Write the configuration of a member that replaces a ZooKeeper server
+    ConvertConfig(convert::ConvertArguments),
     /// Take over from a running ZooKeeper ensemble, so that its clients keep their sessions
     Migrate(migrate::MigrateArguments),
 }
@@ -162,6 +165,9 @@ pub(crate) fn main(arguments: &ZkArguments) -> ExitCode {
 
 fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
     let command = &arguments.command;
+    if let ZkCommand::ConvertConfig(conversion) = command {
+        return convert::run(conversion).map(String::into_bytes);
+    }
     if let ZkCommand::Migrate(migration) = command {
         let migrated = runtime()?.block_on(migrate::run(migration, arguments.connect()));
         return migrated.map(|()| Vec::new());
@@ -244,7 +250,7 @@ async fn execute(
         ZkCommand::Delete { path, if_version } => {
             (path, client.delete(path, if_version.unwrap_or(-1)).await.map(|()| Vec::new()))
         }
-        ZkCommand::Migrate(_) => unreachable!("this command opens its own session"),
+        ZkCommand::ConvertConfig(_) | ZkCommand::Migrate(_) => unreachable!("`run` has run it"),
         ZkCommand::Import { .. } => {
             import::load(database, client).await?;
             return Ok(line("imported; clients can connect now".to_owned()));

@@ -1,11 +1,15 @@
-//! The configuration files of a ZooKeeper server.
+//! The configuration files of a ZooKeeper server, and their translation for Tenure.
 
+mod convert;
 mod ensemble;
+mod key_store;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+pub use self::convert::{Conversion, Target};
 pub use self::ensemble::{Ensemble, Server};
 
 /// The reason why a file of ZooKeeper cannot be used.
@@ -43,6 +47,11 @@ impl ZooCfg {
             entries.extend(read_properties(beside.as_deref().unwrap_or(dynamic))?);
         }
         Ok(ZooCfg { path: path.to_owned(), entries })
+    }
+
+    /// The entries by key.
+    pub fn entries(&self) -> &BTreeMap<String, String> {
+        &self.entries
     }
 
     /// Returns the servers that the configuration lists.

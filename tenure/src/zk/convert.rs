@@ -1,0 +1,112 @@
+//! `tenure zk convert-config`: writes the configuration of a member that replaces a ZooKeeper
+//! server.
+
+use std::fmt::Write as _;
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use tenure_zookeeper::site::{Conversion, Target, ZooCfg};
+
+const CONFIG_FILE: &str = "tenure.yaml";
+
+/// The arguments of `tenure zk convert-config`.
+#[derive(Debug, Args)]
+pub(super) struct ConvertArguments {
+    /// The server's zoo.cfg. Relative paths in it are resolved from the current directory
+    #[arg(value_name = "FILE")]
+    zoo_cfg: PathBuf,
+    /// A system property of ZooKeeper's JVM, such as -Djava.security.auth.login.config=FILE; may be
+    /// repeated
+    #[arg(short = 'D', value_name = "NAME=VALUE", allow_hyphen_values = true)]
+    properties: Vec<String>,
+    /// The directory for tenure.yaml and the certificates
+    #[arg(long, value_name = "DIR")]
+    output: PathBuf,
+    /// The server's id [default: the file myid in its dataDir]
+    #[arg(long, value_name = "ID")]
+    myid: Option<u64>,
+    /// The member's data directory
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/tenure")]
+    data_dir: PathBuf,
+    /// The port for the other members. Like the next two, it is 10 higher for each further server
+    /// on the same host
+    #[arg(long, value_name = "PORT", default_value_t = 2380)]
+    peer_port: u16,
+    /// The loopback port for etcd's API, through which the cluster is administered
+    #[arg(long, value_name = "PORT", default_value_t = 2379)]
+    etcd_port: u16,
+    /// The loopback port that accepts `tenure zk migrate`
+    #[arg(long, value_name = "PORT", default_value_t = 2182)]
+    import_port: u16,
+}
+
+/// Writes the files, and returns the report.
+pub(super) fn run(arguments: &ConvertArguments) -> anyhow::Result<String> {
+    let &ConvertArguments { myid, peer_port, etcd_port, import_port, .. } = arguments;
+    let directory = std::path::absolute(&arguments.output)?;
+    let data_dir = std::path::absolute(&arguments.data_dir)?;
+    let target = Target { directory, data_dir, id: myid, peer_port, etcd_port, import_port };
+    let pairs = arguments.properties.iter().map(|it| it.split_once('=').unwrap_or((it, "")));
+    let properties = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let conversion = ZooCfg::read(&arguments.zoo_cfg)?.convert(&properties, &target)?;
+
+    let mut files = vec![(target.directory.join(CONFIG_FILE), yaml(&conversion))];
+    files.extend(
+        conversion.files.iter().map(|(name, it)| (target.directory.join(name), it.clone())),
+    );
+    for (path, _) in &files {
+        ensure!(!path.exists(), "{} exists already", path.display());
+    }
+    let directory = &target.directory;
+    fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+    let mut report = String::new();
+    for (path, content) in &files {
+        write_private(path, content).with_context(|| path.display().to_string())?;
+        writeln!(report, "wrote {}", path.display())?;
+    }
+    if !conversion.unnecessary.is_empty() {
+        writeln!(report, "not needed: {}", conversion.unnecessary.join(", "))?;
+    }
+    for (name, advice) in &conversion.dropped {
+        writeln!(report, "NOT CARRIED OVER: {name}: {advice}")?;
+    }
+    for note in &conversion.notes {
+        writeln!(report, "note: {note}")?;
+    }
+    Ok(report)
+}
+
+/// Returns the text of the configuration file.
+fn yaml(conversion: &Conversion) -> String {
+    let mut keys: Vec<_> = conversion
+        .keys
+        .iter()
+        .map(|(key, value)| (key.split_once('.').unwrap_or(("", key)), value))
+        .collect();
+    keys.sort_by_key(|((block, _), _)| *block);
+    let mut text = "# For `tenure serve --config-file`. After the migration, remove \
+                    listen-zookeeper-import-url.\n"
+        .to_owned();
+    let mut last_block = "";
+    for ((block, key), value) in keys {
+        if std::mem::replace(&mut last_block, block) != block {
+            let _ = writeln!(text, "{block}:");
+        }
+        let indent = if block.is_empty() { "" } else { "  " };
+        // A string of JSON is one of YAML too.
+        let value = if value == "true" { true.into() } else { serde_json::Value::from(&**value) };
+        let _ = writeln!(text, "{indent}{key}: {value}");
+    }
+    text
+}
+
+/// Creates a file that only its owner can read, since it may have a key or a password's hash.
+fn write_private(path: &Path, content: &str) -> std::io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(content.as_bytes())?;
+    file.sync_all()
+}
