@@ -30,10 +30,17 @@ def test_patroni(sandbox, ensemble):
 
 
 class Kafka:
-    """The running brokers 1 and 2, and their command-line tools."""
+    """The running brokers 1 and 2, and their command-line tools.
 
-    def __init__(self, sandbox, servers):
+    The brokers get further `jvm_options` and `properties`. `znode` uses `tenure zk` at `plain`, or
+    else at the brokers' `servers`.
+    """
+
+    def __init__(self, sandbox, servers, *, plain=None, jvm_options=(), properties=()):
         self.servers = servers
+        self.plain = plain or servers
+        self.jvm_options = jvm_options
+        self.properties = properties
         self.java = ["java", "-XX:TieredStopAtLevel=1", "-Xmx512m"]
         self.java += ["-cp", programs.class_path("kafka")]
         self.addresses = {number: sandbox.address() for number in (1, 2)}
@@ -44,7 +51,7 @@ class Kafka:
         )
 
     def znode(self, path):
-        return json.loads(zk(self.servers, "get", f"/kafka/{path}"))
+        return json.loads(zk(self.plain, "get", f"/kafka/{path}"))
 
     def controller(self):
         return self.znode("controller")["brokerid"]
@@ -74,9 +81,10 @@ class Kafka:
             "zookeeper.session.timeout.ms=10000",
             "offsets.topic.replication.factor=1",
             "offsets.topic.num.partitions=2",
+            *self.properties,
         ]
         path = sandbox.write(f"kafka{number}.properties", "\n".join(properties))
-        return sandbox.start(f"kafka{number}", *self.java, "kafka.Kafka", path)
+        return sandbox.start(f"kafka{number}", *self.java, *self.jvm_options, "kafka.Kafka", path)
 
 
 def test_kafka(sandbox, ensemble):

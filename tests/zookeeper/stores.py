@@ -1,0 +1,57 @@
+"""Java's key stores, and the build of Tenure that reads them."""
+
+import functools
+import shutil
+
+from tests.harness import programs
+from tests.harness.processes import output, run
+
+PASSWORD = "change it"
+
+
+@functools.cache
+def converter():
+    """A binary with the feature `key-stores`, which the plain release build lacks."""
+    features = ["--no-default-features", "--features", "as-tested,key-stores"]
+    run("cargo", "build", "--locked", *features, "--target-dir", programs.TARGET)
+    return shutil.copy(programs.TARGET / "debug/tenure", programs.DIRECTORY / "tenure-key-stores")
+
+
+def convert(server, *arguments):
+    """Converts the files of a ZooKeeper server. Returns the report, and the member's command."""
+    directory = server.data_dir.with_name(f"{server.name}-tenure")
+    options = ["--output", directory, "--data-dir", directory / "data", *arguments]
+    report = output(converter(), "zk", "convert-config", server.data_dir / "zoo.cfg", *options)
+    return report, [programs.tenure(), "serve", "--config-file", directory / "tenure.yaml"]
+
+
+def write_stores(certificates, kind, password=PASSWORD):
+    """Returns a key store and a trust store of the kind `p12`, `legacy.p12`, `jks` or `pem`."""
+    keys = certificates.cert.with_name(f"keys.{kind}")
+    trusted = certificates.cert.with_name(f"trusted.{kind}")
+    passout = ["-passout", f"pass:{password}"]
+    if kind == "pem":
+        key = output(
+            "openssl", "pkcs8", "-topk8", "-v1", "PBE-SHA1-3DES", "-in", certificates.key, *passout
+        )
+        keys.write_text(f"{key}\n{certificates.cert.read_text()}")
+        return keys, certificates.ca
+    bundle = keys.with_name("bundle.p12")
+    inputs = ["-in", certificates.cert, "-inkey", certificates.key, "-certfile", certificates.ca]
+    run("openssl", "pkcs12", "-export", *inputs, "-out", bundle, "-passout", "pass:bundle")
+    keytool = ["keytool", *(["-J-Dkeystore.pkcs12.legacy"] if kind == "legacy.p12" else [])]
+    store_type = "JKS" if kind == "jks" else "PKCS12"
+    source = ["-srckeystore", bundle, "-srcstorepass", "bundle"]
+    target = ["-destkeystore", keys, "-deststoretype", store_type, "-deststorepass", password]
+    run(*keytool, "-importkeystore", *source, *target, "-destkeypass", password)
+    target = ["-keystore", trusted, "-storetype", store_type, "-storepass", password]
+    run(*keytool, "-importcert", "-noprompt", "-file", certificates.ca, *target)
+    return keys, trusted
+
+
+def tls_settings(prefix, stores, password=PASSWORD):
+    """Returns the entries of zoo.cfg for a key store and a trust store."""
+    settings = {}
+    for name, path in zip(["keyStore", "trustStore"], stores, strict=True):
+        settings |= {f"{prefix}.{name}.location": path, f"{prefix}.{name}.password": password}
+    return settings

@@ -1,0 +1,73 @@
+"""`tenure zk convert-config` on the files with which a real ZooKeeper server runs."""
+
+import ssl
+
+import pytest
+
+from tests.harness.certificates import Certificates
+from tests.harness.processes import CommandFailed
+from tests.harness.waiting import eventually
+from tests.harness.zookeeper import Ensemble, four_letter_word
+from tests.zookeeper import wire
+from tests.zookeeper.stores import convert, tls_settings, write_stores
+from tests.zookeeper.tools import DIGEST_ID, zk
+
+NETTY = "org.apache.zookeeper.server.NettyServerCnxnFactory"
+
+
+def behaviour(address, secure_address, certificates):
+    """Returns what clients see of a server's settings."""
+    seen = {ms: wire.Session(address, ms).timeout_ms for ms in (1, 10**6)}
+    seen["ruok"] = four_letter_word(address, "ruok")
+    seen["mntr"] = four_letter_word(address, "mntr")
+    context = ssl.create_default_context(cafile=certificates.ca)
+    with pytest.raises(OSError):
+        wire.Session(secure_address, tls=context)
+    context.load_cert_chain(certificates.cert, certificates.key)
+    session = wire.Session(secure_address, tls=context)
+    seen["certificate"] = session.socket.getpeercert(binary_form=True)
+    seen["identities"] = session.call(wire.WHO_AM_I)
+    seen["large"] = session.error_of(wire.SET_DATA, "/closed", bytes(1_500_000), -1)
+    session.call(wire.AUTH, 0, "digest", "u:p")
+    seen["super"] = session.error_of(wire.GET_DATA, "/closed", False)
+    return seen
+
+
+@pytest.mark.parametrize("kind", ["p12", "legacy.p12", "jks", "pem"])
+def test_clients_see_the_same_settings(sandbox, kind):
+    certificates = Certificates(sandbox.path)
+    secure_address = sandbox.address()
+    config = tls_settings("ssl", write_stores(certificates, kind)) | {
+        "tickTime": 700,
+        "secureClientPortAddress": "127.0.0.1",
+        "secureClientPort": secure_address.split(":")[1],
+        "serverCnxnFactory": NETTY,
+        "4lw.commands.whitelist": "ruok, conf",
+        "audit.enable": "true",
+    }
+    options = ["-Djute.maxbuffer=2000000"]
+    options.append(f"-Dzookeeper.DigestAuthenticationProvider.superDigest={DIGEST_ID}")
+    zookeeper = Ensemble(sandbox, 1, *options, config=config).start()
+    server = zookeeper.members[0]
+    address = server.zookeeper_address
+    zk(address, "create", "/closed", "--acl", "ip:10.0.0.1:r")
+    expected = behaviour(address, secure_address, certificates)
+    zookeeper.kill()
+
+    ports = {name: sandbox.port() for name in ("peer", "etcd", "import")}
+    options += [f"--{name}-port={port}" for name, port in ports.items()]
+    report, command = convert(server, *options)
+    dropped = [line.split(": ")[1] for line in report.splitlines() if "NOT CARRIED" in line]
+    assert dropped == ["audit.enable"]
+    assert "change it" not in report
+    with pytest.raises(CommandFailed, match="exists already"):
+        convert(server, *options)
+    sandbox.start("tenure", *command)
+    eventually("the import", lambda: zk(f"127.0.0.1:{ports['import']}", "import", server.data_dir))
+    eventually("the port opens", lambda: four_letter_word(address, "ruok"))
+    assert behaviour(address, secure_address, certificates) == expected
+
+    with open(server.data_dir / "zoo.cfg", "a") as file:
+        file.write("ssl.keyStore.password=wrong\n")
+    with pytest.raises(CommandFailed, match="with its password"):
+        convert(server, *options)
