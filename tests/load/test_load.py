@@ -99,15 +99,8 @@ def test_greedy_clients_starve_no_other(sandbox, quick, arguments, flags):
     check_served(seconds, light, heavy)
 
 
-@pytest.mark.parametrize("pause_seconds", [1.5, 2.5])
-def test_a_paused_follower_starves_no_client(sandbox, quick, pause_seconds):
-    """A follower is paused, while the members get more large puts than they can serve.
-
-    After the shorter pause it often catches up from the log. After the longer one it needs a
-    snapshot, which must be transferred faster than the log grows.
-    """
-    seconds = 8 if quick else 30
-    cluster = Cluster(sandbox, 3, COMPACTION).start()
+def pause_a_follower(cluster, seconds, pause_seconds):
+    """Pauses a follower under more large puts than the members can serve. Returns both loads."""
     leader, follower = cluster.leader(), cluster.followers()[-1]
     with no_election(cluster):
         puts = "put --clients=60 --connections=6 --key-space=10 --value-bytes=1500000"
@@ -119,4 +112,18 @@ def test_a_paused_follower_starves_no_client(sandbox, quick, pause_seconds):
         follower.process.send_signal(signal.SIGCONT)
         with repeating(lambda: print_lag(leader), interval=1):
             print(heavy.report() + light.report())
-    check_served(seconds, light, heavy)
+    return light, heavy
+
+
+def test_a_paused_follower_starves_no_client(sandbox, quick):
+    """A follower is paused for 1.5 s, and catches up from the log."""
+    seconds = 8 if quick else 30
+    cluster = Cluster(sandbox, 3, COMPACTION).start()
+    check_served(seconds, *pause_a_follower(cluster, seconds, 1.5))
+
+
+def test_snapshots_do_not_follow_each_other(sandbox, quick):
+    """A follower is paused for 4 s, and its snapshot is transferred faster than the log grows."""
+    cluster = Cluster(sandbox, 3, COMPACTION).start()
+    pause_a_follower(cluster, 10 if quick else 40, 4)
+    assert cluster.logs().count("installed snapshot") <= 2

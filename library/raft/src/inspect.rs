@@ -149,15 +149,15 @@ impl Node {
     /// postpone compacting those entries for a while.
     ///
     /// A follower that is receiving a snapshot needs the first index after that snapshot. Returns
-    /// `None` if this server is not the leader, or no follower has responded within an election
-    /// timeout.
+    /// `None` if this server is not the leader, or no follower has responded within three election
+    /// timeouts. That is long enough for a paused follower to continue from the log.
     pub fn oldest_needed_index(&self) -> Option<Index> {
         self.oldest_index_needed_by(|_| true)
     }
 
     /// Like [`Node::oldest_needed_index`], for the followers that `filter` accepts.
     pub fn oldest_index_needed_by(&self, filter: impl Fn(NodeId) -> bool) -> Option<Index> {
-        let needed = self.responsive_followers(filter).map(|progress| match &progress.state {
+        let needed = self.responsive_followers(3, filter).map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => stream.snapshot.last_included.index.next(),
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } => {
                 progress.match_index.next()
@@ -180,18 +180,21 @@ impl Node {
         &self,
         filter: impl Fn(NodeId) -> bool,
     ) -> impl Iterator<Item = EntryId> {
-        self.responsive_followers(filter).filter_map(|progress| match &progress.state {
+        self.responsive_followers(1, filter).filter_map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => Some(stream.snapshot.last_included),
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } => None,
         })
     }
 
     /// The progress of each accepted follower that has responded within the last election timeout.
+    /// The followers that have responded within this many election timeouts.
     fn responsive_followers(
         &self,
+        timeouts: u64,
         filter: impl Fn(NodeId) -> bool,
     ) -> impl Iterator<Item = &Progress> {
-        let alive_since = Time(self.now.0.saturating_sub(self.options.election_timeout_us));
+        let silence_us = self.options.election_timeout_us.saturating_mul(timeouts);
+        let alive_since = Time(self.now.0.saturating_sub(silence_us));
         let followers =
             self.followers().filter(move |&(id, _)| filter(id)).map(|(_, progress)| progress);
         followers.filter(move |progress| progress.last_heard >= alive_since)
