@@ -36,6 +36,8 @@ const APPENDS_PER_WINDOW: usize = 8;
 /// Appends to a slow follower are made smaller, but their size limit is not reduced below this many
 /// bytes.
 const MIN_APPEND_BYTES: usize = 64 << 10;
+/// The size limit of a snapshot chunk on a link that may be slow.
+const INITIAL_CHUNK_BYTES: u64 = 256 << 10;
 /// A follower's peak throughput is measured in consecutive periods, so that old peaks expire. Each
 /// period lasts for at least this many responses.
 const PERIOD_RESPONSES: u32 = 16;
@@ -219,6 +221,14 @@ impl Flow {
     pub(crate) fn append_bytes(&self, max_window_bytes: usize, max_append_bytes: usize) -> usize {
         let share = self.window_bytes(max_window_bytes) / APPENDS_PER_WINDOW;
         share.max(MIN_APPEND_BYTES).min(max_append_bytes)
+    }
+
+    /// The size limit for one snapshot chunk, in bytes. It is that of an append, but grows beyond
+    /// `INITIAL_CHUNK_BYTES` only as far as the link has just shown that it delivers promptly.
+    pub(crate) fn chunk_bytes(&self, max_window_bytes: usize, max_chunk_bytes: usize) -> usize {
+        let prompt_bytes = self.short_queue_bytes(self.latest_rate).max(INITIAL_CHUNK_BYTES);
+        let max_bytes = prompt_bytes.min(max_chunk_bytes as u64) as usize;
+        self.append_bytes(max_window_bytes, max_bytes)
     }
 }
 

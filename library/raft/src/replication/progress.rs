@@ -363,7 +363,7 @@ impl Progress {
         if may_send {
             self.flow.limited(!has_space);
         }
-        (may_send && has_space).then(|| self.flow.append_bytes(max_window_bytes, max_chunk_bytes))
+        (may_send && has_space).then(|| self.flow.chunk_bytes(max_window_bytes, max_chunk_bytes))
     }
 
     /// Records that a snapshot chunk was sent.

@@ -252,11 +252,11 @@ impl Cluster {
         self.simulation.workload.cut_off = None;
     }
 
-    /// Partitions a follower, and runs for an election timeout so that the leader considers the
+    /// Partitions a follower, and runs for three election timeouts so that the leader considers the
     /// follower unreachable.
     pub(crate) fn cut_off_for_long(&mut self, number: u64) {
         self.cut_off(number);
-        self.run_for(self.simulation.workload.options.raft.election_timeout_us + 1_000);
+        self.run_for(3 * self.simulation.workload.options.raft.election_timeout_us + 1_000);
     }
 
     pub(crate) fn deliver(&mut self, from: u64, to: u64, message: PeerMessage) {

@@ -77,7 +77,7 @@ fn a_snapshot_for_a_replica_delays_no_checkpoint() {
     let [replica, learner] = KINDS.map(|kind| {
         let mut cluster = cluster(kind, options());
         cluster.cut_off(2);
-        cluster.run_for(2_000_000);
+        cluster.run_for(4_000_000);
         put_kilobytes(&mut cluster, 30);
         cluster.set_network(|_, _, message| match message {
             PeerMessage::Raft(Envelope { message: Message::InstallSnapshot { .. }, .. }) => 0,
