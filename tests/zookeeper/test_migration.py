@@ -113,13 +113,14 @@ def test_sessions_watches_and_late_writes_survive(sandbox, has_election):
         resumed = resume(address, watcher, last_zxid=seen_zxid)
         assert (resumed.id, resumed.timeout_ms) == (watcher.id, watcher.timeout_ms)
         assert resumed.password != watcher.password
+        resumed.call(wire.EXISTS, "/", False)
         assert_tree(first, expected)
+        assert wire.Session(address, resumes=watcher).id == 0, "the old password is void"
         frames = resumed.exchange(
             (wire.SET_WATCHES, wire.Long(seen_zxid), ["/missed", "/later"], [], [])
         )
         assert [it.body[1] for it in frames if it.opcode == "event"] == [b"/missed"]
         assert resumed.exchange((wire.SET_DATA, "/later", b"", -1))[0].body[1] == b"/later"
-        assert wire.Session(address, resumes=watcher).id == 0, "the old password is void"
 
         # A session that is still unclaimed survives a restart of all members.
         site.cluster.kill()

@@ -56,7 +56,9 @@ pub(crate) async fn for_zookeeper(
     tls: Option<Arc<Tls>>,
 ) -> Result<Ports, ListenError> {
     let Some(address) = &config.listen_zookeeper_import_url else {
-        return bind_zookeeper(config, tls.as_ref()).await.map(Ports::Open);
+        let clients = for_zookeeper_clients(config, tls.as_ref()).await?;
+        let admin = for_admin_server(config, tls.as_ref()).await?;
+        return Ok(Ports::Open(Listeners { clients, admin }));
     };
     let import =
         open(config, address.url(), tls.as_ref(), "an import", "listen-zookeeper-import-url").await;
@@ -66,13 +68,23 @@ pub(crate) async fn for_zookeeper(
         let config = config.clone();
         let tls = tls.clone();
         Box::pin(async move {
-            bind_zookeeper(&config, tls.as_ref()).await.map_err(|error| error.to_string())
+            let clients = for_zookeeper_clients(&config, tls.as_ref()).await;
+            let clients = clients.map_err(|error| error.to_string())?;
+            // The sessions' timeouts are running, so the clients cannot wait for this port.
+            let admin = for_admin_server(&config, tls.as_ref()).await.unwrap_or_else(|error| {
+                tracing::error!(%error, "the AdminServer is off until the next restart");
+                Vec::new()
+            });
+            Ok(Listeners { clients, admin })
         })
     });
     Ok(Ports::AfterImport { import, bind })
 }
 
-async fn bind_zookeeper(config: &Config, tls: Option<&Arc<Tls>>) -> Result<Listeners, ListenError> {
+async fn for_zookeeper_clients(
+    config: &Config,
+    tls: Option<&Arc<Tls>>,
+) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     for address in &config.listen_zookeeper_urls {
         let url = address.url();
@@ -86,11 +98,18 @@ async fn bind_zookeeper(config: &Config, tls: Option<&Arc<Tls>>) -> Result<Liste
             listeners.push(listener);
         }
     }
+    Ok(listeners)
+}
+
+async fn for_admin_server(
+    config: &Config,
+    tls: Option<&Arc<Tls>>,
+) -> Result<Vec<Listener>, ListenError> {
     let mut admin = Vec::new();
     for url in &config.listen_zookeeper_admin_urls {
         admin.push(open(config, url, tls, "probes", "listen-zookeeper-admin-urls").await?);
     }
-    Ok(Listeners { clients: listeners, admin })
+    Ok(admin)
 }
 
 /// Returns the sockets of the ZooKeeper front end that are bound from the start.

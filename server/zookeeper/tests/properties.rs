@@ -29,10 +29,13 @@ public class Read {
             }
             var entries = new TreeMap<String, String>();
             properties.forEach((key, value) -> entries.put(((String) key).trim(), ((String) value).trim()));
+            // Which of two keys that differ only in spaces counts is not defined.
+            boolean isAmbiguous = entries.size() < properties.size();
+            // A lone backslash at the end of a file is an entry to Java.
+            isAmbiguous |= "".equals(entries.get(""));
             var line = new StringBuilder();
             entries.forEach((key, value) -> line.append(units(key) + units(value)));
-            // Which of two keys that differ only in spaces counts is not defined.
-            System.out.println(entries.size() < properties.size() ? "ambiguous" : line);
+            System.out.println(isAmbiguous ? "ambiguous" : line);
         }
     }
 }"#;
@@ -74,7 +77,7 @@ fn a_file_is_read_as_java_reads_it_or_refused() {
             misread.push(text);
         }
     }
-    for (what, mut texts, max) in [("misread", misread, 0), ("refused", refused, FILES / 50)] {
+    for (what, mut texts, max) in [("misread", misread, 0), ("refused", refused, 0)] {
         texts.sort_by_key(String::len);
         let count = texts.len();
         texts.dedup();

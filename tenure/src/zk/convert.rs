@@ -29,6 +29,9 @@ pub(super) struct ConvertArguments {
     /// The server's id [default: the file myid in its dataDir]
     #[arg(long, value_name = "ID")]
     myid: Option<u64>,
+    /// This server's host as the other servers list it, if its own line has 0.0.0.0
+    #[arg(long, value_name = "HOST")]
+    host: Option<String>,
     /// The member's data directory
     #[arg(long, value_name = "DIR", default_value = "/var/lib/tenure")]
     data_dir: PathBuf,
@@ -40,7 +43,7 @@ pub(super) struct ConvertArguments {
     #[arg(long, value_name = "PORT", default_value_t = 2379)]
     etcd_port: u16,
     /// The loopback port that accepts `tenure zk migrate`
-    #[arg(long, value_name = "PORT", default_value_t = 2182)]
+    #[arg(long, value_name = "PORT", default_value_t = 2378)]
     import_port: u16,
 }
 
@@ -49,7 +52,8 @@ pub(super) fn run(arguments: &ConvertArguments) -> anyhow::Result<String> {
     let &ConvertArguments { myid, peer_port, etcd_port, import_port, .. } = arguments;
     let directory = std::path::absolute(&arguments.output)?;
     let data_dir = std::path::absolute(&arguments.data_dir)?;
-    let target = Target { directory, data_dir, id: myid, peer_port, etcd_port, import_port };
+    let host = arguments.host.clone();
+    let target = Target { directory, data_dir, id: myid, host, peer_port, etcd_port, import_port };
     let pairs = arguments.properties.iter().map(|it| it.split_once('=').unwrap_or((it, "")));
     let properties = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let conversion = ZooCfg::read(&arguments.zoo_cfg)?.convert(&properties, &target)?;

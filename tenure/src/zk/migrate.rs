@@ -55,6 +55,11 @@ pub(super) async fn run(
     let ensemble = ZooCfg::read(&arguments.config)?.ensemble()?;
     let mut migration = Migration::new(ensemble, arguments.servers()?)?;
     report(migration.database());
+    if (arguments.dry_run || arguments.cutover_command.is_some())
+        && let Some(warning) = migration.check_probes().await
+    {
+        eprintln!("Warning: {warning}");
+    }
     if arguments.dry_run {
         return rehearse(&mut migration);
     }
@@ -75,6 +80,7 @@ async fn take_over(
     command: Option<&str>,
 ) -> anyhow::Result<()> {
     migration.import_ahead(client).await?;
+    let printed = migration.database().warnings.clone();
     stdout::print_line("imported the tree ahead; cutting over");
     let started = Instant::now();
     let read = async {
@@ -94,8 +100,11 @@ async fn take_over(
         .await
         .unwrap_or_else(|it| Err(it.into()))
         .context("the import is undone; ZooKeeper can be started again")?;
-    migration.hand_over(client).await?;
     let database = migration.database();
+    for warning in database.warnings.iter().filter(|warning| !printed.contains(warning)) {
+        eprintln!("Warning: {warning}");
+    }
+    migration.hand_over(client).await?;
     stdout::print_line(&format!(
         "migrated {} znodes and {} sessions up to zxid {:#x}; the cutover command took {:.1?}, and \
          the rest {:.1?}. Do not start ZooKeeper again",

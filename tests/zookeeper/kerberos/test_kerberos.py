@@ -11,7 +11,6 @@ from tests.harness.waiting import eventually
 from tests.harness.zookeeper import Ensemble
 from tests.zookeeper import wire
 from tests.zookeeper.kerberos.realm import REALM, SERVICE, Realm
-from tests.zookeeper.tools import zkcli
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -119,16 +118,13 @@ def test_a_fault_of_the_server_is_no_failed_login(realm):
         assert client()[1] == f"sasl:ann@{REALM}"
 
 
-def test_passwords_work_beside_kerberos(realm):
+def test_passwords_in_a_section_with_kerberos_are_ignored(realm, zookeeper_system):
     module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
-    cluster = servers_in(realm, "tenure", 1)
+    servers = servers_in(realm, zookeeper_system, 1)
     realm.jaas_file("Server", SERVICE, f'{module} user_bob="secret";')
-    address = cluster.start("--zookeeper-require-auth=sasl").connect_string
-    realm.add("ann")
-    assert realm.client("java", "ann", address)()[1] == f"sasl:ann@{REALM}"
-    path = realm.sandbox.write("bob.jaas", f"Client {{ {module} username=bob password=secret; }};")
-    options = [f"-Djava.security.auth.login.config={path}"]
-    assert "sasl: bob" in zkcli(address, "whoami", jvm_options=options)
+    session = wire.Session(servers.start().connect_string)
+    session.send((wire.SASL, b""))
+    assert session.frame().take("iqi")[2] == wire.AUTH_FAILED
 
 
 def test_a_member_does_not_start_without_its_key(realm):

@@ -324,13 +324,14 @@ impl<T> Processor<T> {
             has_served = true;
         }
         // Renew the session of an active reader ahead of time, so that its reads never have to
-        // wait.
-        let needs_renewal = has_served && age_us >= grace_us / 2;
+        // wait. A renewal also ends the time in which others can claim a migrated session.
+        let needs_renewal = has_served && (age_us >= grace_us / 2 || session.is_claimable);
         let has_work = connection.can_serve();
         let is_deferred = connection.defer_ping(now, session);
         if is_deferred || connection.in_flight.is_some() || !has_work && !needs_renewal {
             return None;
         }
+        connection.session = Some(Session { is_claimable: false, ..session });
         let max_bytes = if has_work { connection.max_batch_bytes } else { 0 };
         let NextBatch { writes, requests, deferred_reads, bytes } =
             connection.next_batch(&self.tree, max_bytes);

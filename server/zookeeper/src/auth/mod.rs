@@ -200,16 +200,9 @@ impl Auth {
         .ok_or(refusal)
     }
 
-    /// Whether the next SASL `token` belongs to a Kerberos login, and has no result yet. A login
-    /// with DIGEST-MD5 begins with an empty token.
-    pub(crate) fn needs_kerberos(&self, token: &[u8]) -> bool {
-        let begins_digest = token.is_empty()
-            && self.kerberos_login.is_none()
-            && !self.options.sasl_users.is_empty();
-        self.admits(opcode::SASL)
-            && self.kerberos_step.is_none()
-            && self.nonce.is_none()
-            && !begins_digest
+    /// Whether a SASL request may come next, and the helper has no result for it yet.
+    pub(crate) fn needs_kerberos_step(&self) -> bool {
+        self.admits(opcode::SASL) && self.kerberos_step.is_none()
     }
 
     pub(crate) fn kerberos_login(&self) -> Option<u64> {

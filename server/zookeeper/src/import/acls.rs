@@ -46,8 +46,7 @@ fn obstacle(entry: &AclEntry<'_>) -> Option<String> {
             }
         }
         Scheme::Sasl => {
-            "sasl ids, which need a user of that name in --zookeeper-jaas-file (Kerberos is not \
-             supported)"
+            "sasl ids, which need a user of that name in --zookeeper-jaas-file, or Kerberos"
         }
         Scheme::X509 => "x509 ids, which need a tls:// listener with --trusted-ca-file",
         Scheme::Ip | Scheme::Super => "invalid ids, which no client can match",

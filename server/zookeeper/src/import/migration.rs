@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_store::znodes::{BUILT_IN, ImportStep, Record};
 
+use super::probes::Probes;
 use super::quorum::{self, Position, ServerFiles};
 use super::upload::{check_session_count, record_bytes, send, send_chunks, send_sessions};
 use super::{Database, ImportError, error_at, list, read, replay_logs, seen_zxid};
@@ -23,6 +24,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// A migration in progress. Call its methods in the order in which they are listed.
 pub struct Migration {
     ensemble: Ensemble,
+    probes: Probes,
     servers: Vec<ServerFiles>,
     database: Database,
     /// The znodes as they were when the files were first read.
@@ -53,18 +55,37 @@ impl Migration {
     /// Fails if `servers` are no quorum of `ensemble`, or as [`read`] does.
     pub fn new(ensemble: Ensemble, servers: Vec<ServerFiles>) -> Result<Migration, ImportError> {
         quorum::check_quorum(&ensemble, &servers)?;
-        let database = read(&servers[0].data_dir, &servers[0].log_dir)?;
+        let mut database = read(&servers[0].data_dir, &servers[0].log_dir)?;
         // What would fail after ZooKeeper has stopped should fail now.
         quorum::newest(&servers)?;
         quorum::check_voters(&ensemble, &database)?;
         check_session_count(database.session_count())?;
+        if database.nodes.values().all(is_built_in) {
+            let why = "there are no znodes: start the members without an import URL instead";
+            return Err(error_at(&servers[0].data_dir, &why));
+        }
+        let (probes, unknown) = Probes::resolve(&ensemble);
+        let warning = |name| format!("cannot resolve {name}, nor check that this server stops");
+        database.warnings.extend(unknown.iter().map(warning));
         let ahead = database.nodes.clone();
-        Ok(Migration { ensemble, servers, database, ahead, applied_zxid: 0 })
+        Ok(Migration { ensemble, probes, servers, database, ahead, applied_zxid: 0 })
     }
 
     /// The state of ZooKeeper, as far as its files have been read.
     pub fn database(&self) -> &Database {
         &self.database
+    }
+
+    /// Looks at the servers, which should be running. Returns a warning if it will not be possible
+    /// to notice that one has not stopped, or that the files were copied too early.
+    pub async fn check_probes(&self) -> Option<&'static str> {
+        if self.probes.find_running().await.is_none() {
+            Some("no server of zoo.cfg accepts a connection, so none that keeps running is noticed")
+        } else if self.probes.applied_zxid().await.is_none() {
+            Some("no server responds to `srvr` without TLS, so stale copies are not noticed")
+        } else {
+            None
+        }
     }
 
     /// Begins the import, and sends the znodes.
@@ -80,11 +101,11 @@ impl Migration {
     /// Runs `stop`, which must stop ZooKeeper and bring the files up to date, and returns its
     /// output. Meanwhile notes how far ZooKeeper gets, to recognize files that were copied earlier.
     pub async fn stop_zookeeper<T>(&mut self, stop: impl Future<Output = T>) -> T {
-        self.applied_zxid = quorum::applied_zxid(&self.ensemble).await;
+        self.applied_zxid = self.probes.applied_zxid().await.unwrap_or(0);
         let watch = async {
             loop {
                 tokio::time::sleep(WATCH_INTERVAL).await;
-                let zxid = quorum::applied_zxid(&self.ensemble).await;
+                let zxid = self.probes.applied_zxid().await.unwrap_or(0);
                 self.applied_zxid = self.applied_zxid.max(zxid);
             }
         };
@@ -100,7 +121,10 @@ impl Migration {
     ///
     /// Fails if one of its servers accepts a connection.
     pub async fn check_stopped(&self) -> Result<(), ImportError> {
-        quorum::check_stopped(&self.ensemble).await
+        let Some(address) = self.probes.find_running().await else { return Ok(()) };
+        Err(ImportError::Unproven(format!(
+            "ZooKeeper still listens at {address}: the cutover command must stop all its servers"
+        )))
     }
 
     /// Reads the rest of the newest history among the servers' files.

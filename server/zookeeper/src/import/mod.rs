@@ -8,6 +8,7 @@ mod acls;
 mod database;
 mod log;
 mod migration;
+mod probes;
 mod quorum;
 mod snapshot;
 mod upload;

@@ -7,22 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use tenure_store::znodes::CONFIG_PATH;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use super::log::last_zxid_in;
 use super::{Database, ImportError, error_at, list, read_epoch};
 use crate::site::{Ensemble, read_myid};
-
-/// The time after which a server that does not respond counts as stopped.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The maximum size of a response to `srvr`.
-const MAX_STATUS_BYTES: u64 = 4 << 10;
 
 /// The directories of one ZooKeeper server, or a copy of them.
 #[derive(Clone, Debug)]
@@ -119,41 +109,4 @@ pub(super) fn newest(servers: &[ServerFiles]) -> Result<(&ServerFiles, Position)
         }
     }
     Ok(newest)
-}
-
-/// Checks that no server of the ensemble accepts connections any more.
-pub(super) async fn check_stopped(ensemble: &Ensemble) -> Result<(), ImportError> {
-    let servers = ensemble.servers.values();
-    let mut addresses: Vec<_> = servers.filter_map(|it| it.election_address.clone()).collect();
-    // A standalone server has no other port.
-    if ensemble.servers.len() <= 1 {
-        addresses.extend(ensemble.client_addresses());
-    }
-    let probes = addresses.iter().map(|address| async move {
-        timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok().map(|_| address)
-    });
-    match join_all(probes).await.into_iter().flatten().next() {
-        Some(address) => Err(ImportError::Unproven(format!(
-            "ZooKeeper still listens at {address}: the cutover command must stop all its servers"
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Returns the highest zxid that a running server reports as applied, or 0 if none responds.
-pub(super) async fn applied_zxid(ensemble: &Ensemble) -> i64 {
-    let ask = async |address: String| {
-        let mut stream = TcpStream::connect(address).await.ok()?;
-        stream.write_all(b"srvr").await.ok()?;
-        let mut text = String::new();
-        stream.take(MAX_STATUS_BYTES).read_to_string(&mut text).await.ok()?;
-        // Another member of the new cluster may have that address on its own host.
-        text.lines().next().filter(|version| !version.contains("-tenure-"))?;
-        let digits = text.lines().find_map(|line| line.strip_prefix("Zxid: 0x"))?;
-        // The first zxid of an epoch belongs to no transaction.
-        i64::from_str_radix(digits, 16).ok().filter(|&zxid| zxid as u32 != 0)
-    };
-    let addresses = ensemble.client_addresses().into_iter();
-    let responses = join_all(addresses.map(|it| timeout(PROBE_TIMEOUT, ask(it)))).await;
-    responses.into_iter().flatten().flatten().max().unwrap_or(0)
 }

@@ -105,6 +105,10 @@ impl JaasFile {
     ) -> Result<BTreeMap<String, String>, JaasError> {
         let Section { options, has_kerberos_module } = self.section(section)?;
         let mut users = BTreeMap::new();
+        // ZooKeeper then offers only Kerberos, so a password that was left behind must not work.
+        if *has_kerberos_module {
+            return Ok(users);
+        }
         for (option, template) in options {
             let Some(user) = option.strip_prefix("user_") else { continue };
             let password = expand(template, &variable)
@@ -114,7 +118,7 @@ impl JaasFile {
             }
             users.insert(user.to_owned(), password);
         }
-        if users.is_empty() && !has_kerberos_module {
+        if users.is_empty() {
             return Err(JaasError::NoUsers(section.to_owned()));
         }
         Ok(users)

@@ -75,6 +75,8 @@ pub struct Target {
     pub data_dir: PathBuf,
     /// The server's id; `None` to read it from `myid` in the `dataDir`.
     pub id: Option<u64>,
+    /// The host at which the other members reach this one; `None` for that of its line `server.ID`.
+    pub host: Option<String>,
     /// The port for the other members.
     pub peer_port: u16,
     /// The loopback port for etcd's API, through which the cluster is administered.
@@ -117,8 +119,11 @@ impl ZooCfg {
         properties: &BTreeMap<String, String>,
         target: &Target,
     ) -> Result<Conversion, SiteError> {
-        let ensemble = self.ensemble()?;
+        let mut ensemble = self.ensemble()?;
         let id = self.own_id(&ensemble, target)?;
+        if let Some((server, host)) = ensemble.servers.get_mut(&id).zip(target.host.as_ref()) {
+            server.host.clone_from(host);
+        }
         let settings = Settings::new(&self.entries, properties);
         let mut converter = Converter { settings, properties, target, out: Conversion::default() };
         converter.convert(&ensemble, id).map_err(|why| error_at(&self.path, &why))?;
@@ -199,6 +204,11 @@ impl Converter<'_> {
         let listen_url = url(if is_address { host } else { "0.0.0.0" }, id);
         let mut cluster = Vec::from_iter(own.is_none().then(|| format!("zk{id}={own_url}")));
         for (&other, server) in &ensemble.servers {
+            if ["0.0.0.0", "[::]"].contains(&&*server.host) {
+                return Err(format!(
+                    "server.{other} has no host that others can reach: pass --host"
+                ));
+            }
             let url = url(&server.host, other);
             if server.is_observer {
                 let command =

@@ -24,10 +24,10 @@ pub struct Ensemble {
     pub servers: BTreeMap<u64, Server>,
     /// Whether quorums are defined by groups and weights.
     pub is_hierarchical: bool,
-    /// The `clientPortAddress`, if it is set.
-    pub client_host: Option<String>,
-    /// The `clientPort`, if it is set.
-    pub client_port: Option<String>,
+    /// The host and the port for clients, as far as `zoo.cfg` sets them.
+    client: [Option<String>; 2],
+    /// The same for clients with TLS.
+    secure_client: [Option<String>; 2],
 }
 
 /// Whether a key of `zoo.cfg` belongs into the dynamic file.
@@ -80,8 +80,9 @@ impl Ensemble {
         Ok(Ensemble {
             servers,
             is_hierarchical: entries.keys().any(|key| key.starts_with("group.")),
-            client_host: entries.get("clientPortAddress").cloned(),
-            client_port: entries.get("clientPort").cloned(),
+            client: ["clientPortAddress", "clientPort"].map(|key| entries.get(key).cloned()),
+            secure_client: ["secureClientPortAddress", "secureClientPort"]
+                .map(|key| entries.get(key).cloned()),
         })
     }
 
@@ -100,11 +101,24 @@ impl Ensemble {
     /// Returns the `HOST:PORT` of each server's unencrypted client port. Servers whose lines have
     /// no such port are assumed to have the `clientPort` of this configuration.
     pub fn client_addresses(&self) -> Vec<String> {
-        let own_host = self.client_host.as_deref().filter(|host| *host != "0.0.0.0");
+        self.addresses(&self.client, |server| server.client_address.as_ref())
+    }
+
+    /// Like [`Ensemble::client_addresses`], for the ports with TLS.
+    pub fn secure_client_addresses(&self) -> Vec<String> {
+        self.addresses(&self.secure_client, |server| server.secure_client_address.as_ref())
+    }
+
+    fn addresses(
+        &self,
+        [own_host, own_port]: &[Option<String>; 2],
+        listed: fn(&Server) -> Option<&String>,
+    ) -> Vec<String> {
+        let own_host = own_host.as_deref().filter(|host| *host != "0.0.0.0");
         let standalone = self.servers.is_empty().then_some((own_host.unwrap_or("localhost"), None));
-        let listed = self.servers.values().map(|it| (&*it.host, it.client_address.as_ref()));
+        let listed = self.servers.values().map(|server| (&*server.host, listed(server)));
         let address = |(host, listed): (&str, Option<&String>)| {
-            let port = listed.or(self.client_port.as_ref())?.rsplit(':').next()?;
+            let port = listed.or(own_port.as_ref())?.rsplit(':').next()?;
             Some(format!("{host}:{port}"))
         };
         listed.chain(standalone).filter_map(address).collect()

@@ -3,6 +3,7 @@
 mod convert;
 mod ensemble;
 mod key_store;
+mod properties;
 mod settings;
 
 use std::collections::BTreeMap;
@@ -79,8 +80,8 @@ pub fn read_myid(data_dir: &Path) -> Result<u64, SiteError> {
 /// Reads a properties file. As in ZooKeeper, keys and values are trimmed.
 fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, SiteError> {
     let bytes = fs::read(path).map_err(|error| error_at(path, &error))?;
-    let pairs = jprop::parse_bytes_iso_8859_1_to_vec(bytes)
-        .map_err(|why| error_at(path, &format!("not a properties file of Java: {why:?}")))?;
+    let pairs =
+        properties::parse(&bytes).ok_or_else(|| error_at(path, &"a \\u escape is malformed"))?;
     let trim = |text: &str| text.trim_matches(|it| it <= ' ').to_owned();
     Ok(pairs.iter().map(|(key, value)| (trim(key), trim(value))).collect())
 }

@@ -17,7 +17,7 @@ impl Connection {
         let frame_bytes = u32::from_be_bytes(*self.input.first_chunk()?) as usize;
         let frame = self.input.get(..4 + frame_bytes)?;
         let is_sasl = *frame.get(8..12)? == opcode::SASL.to_be_bytes();
-        frame.get(HEADER_BYTES..).filter(|token| is_sasl && self.auth.needs_kerberos(token))
+        frame.get(HEADER_BYTES..).filter(|_| is_sasl && self.auth.needs_kerberos_step())
     }
 
     /// Has the helper process the next request's token, if it has to. An error is transient.

@@ -106,8 +106,15 @@ impl Converter<'_> {
         self.copy("letAnySaslUserDoX", "zookeeper-any-sasl-user");
         self.copy("DigestAuthenticationProvider.digestAlg", "zookeeper-digest-algorithm");
         self.copy("DigestAuthenticationProvider.superDigest", "zookeeper-super-digest");
-        self.copy_bool("kerberos.removeHostFromPrincipal", "zookeeper-kerberos-remove-host");
-        self.copy_bool("kerberos.removeRealmFromPrincipal", "zookeeper-kerberos-remove-realm");
+        for (name, key) in [
+            ("kerberos.removeHostFromPrincipal", "zookeeper-kerberos-remove-host"),
+            ("kerberos.removeRealmFromPrincipal", "zookeeper-kerberos-remove-realm"),
+        ] {
+            // Unlike other switches, these are off if they are `True`.
+            if self.settings.take(name).is_some_and(|value| value == "true") {
+                self.set(key, "true");
+            }
+        }
         self.copy("security.auth_to_local", "zookeeper-kerberos-auth-to-local");
         Ok(())
     }

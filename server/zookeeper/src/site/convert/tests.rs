@@ -13,6 +13,7 @@ fn convert(files: &[(&str, &str)], properties: &[(&str, &str)]) -> Result<Conver
         directory: "/etc/tenure".into(),
         data_dir: "/data".into(),
         id: None,
+        host: None,
         peer_port: 2380,
         etcd_port: 2379,
         import_port: 2182,
@@ -78,6 +79,7 @@ fn a_file_that_cannot_be_carried_over_is_refused() {
     let jaas = [("java.security.auth.login.config", "DIR/jaas")];
     for (zoo_cfg, message) in [
         ("clientPort=2181 # comment", "clientPort is not a number"),
+        ("dataDir=DIR\nserver.7=0.0.0.0:1:2\nserver.2=b:1:2", "pass --host"),
         ("tickTime=1", "there is no clientPort"),
         ("secureClientPort=1", "ssl.keyStore.location is not set"),
         ("dataDir=DIR\nserver.1=a:1:2\nserver.2=b:1:2", "there is no line server.7"),
