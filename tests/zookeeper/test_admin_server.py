@@ -49,7 +49,7 @@ def shape(value, session):
         return {key.replace(str(session.id), "ID"): shape(it, session) for key, it in pairs}
     if isinstance(value, list):
         return [shape(it, session) for it in value]
-    return "ID" if value == session.id else type(value).__name__
+    return "ID" if value == session.id else type(value).__name__.replace("float", "int")
 
 
 def responses(server):

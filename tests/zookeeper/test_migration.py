@@ -161,8 +161,9 @@ def test_a_refused_or_interrupted_migration_leaves_zookeeper_usable(sandbox):
     ]:
         with pytest.raises(CommandFailed, match=message):
             site.run(*arguments, directories=directories)
-    with pytest.raises(CommandFailed, match="SessionClosedRequireAuth"):
-        zk(site.import_address, "create", "/other")
+    stray = wire.Session(site.import_address, 4000)
+    assert stray.error_of(wire.GET_CHILDREN, "/", False) != 0
+    eventually("its session expires", lambda: not site.cluster.members[0].metrics()["tenure_zookeeper_sessions"])
 
     # Copies that were made before the last write.
     copies = [shutil.copytree(it.data_dir, f"{it.data_dir}-copy") for it in (first, second)]

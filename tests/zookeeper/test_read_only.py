@@ -4,10 +4,11 @@ import pytest
 from kazoo.exceptions import NotReadOnlyCallError
 
 from tests.harness.cluster import Cluster
+from tests.harness.processes import output
 from tests.harness.waiting import eventually
 from tests.harness.zookeeper import Ensemble, four_letter_word
 from tests.zookeeper import wire
-from tests.zookeeper.tools import kazoo_client, zk, zkcli
+from tests.zookeeper.tools import kazoo_client, zk, zkcli_command
 
 
 @pytest.fixture
@@ -69,7 +70,9 @@ def test_only_new_sessions_that_ask_for_it_can_read(servers):
 
 def test_stock_clients_read_and_are_handed_back(servers):
     address = lose_quorum(servers)
-    assert "data" in zkcli(address, "get /a", options=["-r"]).splitlines()
+    # With `-waitforconnection`, zkCli does not accept a read-only session.
+    command = [it for it in zkcli_command(address) if it != "-waitforconnection"]
+    assert "data" in output(*command, "-r", input="get /a\n", timeout=180).splitlines()
     with kazoo_client(address, read_only=True) as client:
         assert client.client_state == "CONNECTED_RO"
         assert client.get("/a")[0] == b"data"

@@ -33,10 +33,10 @@ def zkcli_command(servers, *jvm_options):
     return [*java, *jvm_options, main, "-server", servers, "-waitforconnection"]
 
 
-def zkcli(servers, *commands, jvm_options=(), options=(), check=True):
+def zkcli(servers, *commands, jvm_options=(), check=True):
     """Runs commands in zkCli, and returns its output and errors. `check` applies to the last."""
     script = "".join(f"{command}\n" for command in commands)
-    command = [*zkcli_command(servers, *jvm_options), *options]
+    command = zkcli_command(servers, *jvm_options)
     return output(*command, input=script, stderr=subprocess.STDOUT, check=check, timeout=180)
 
 
