@@ -7,6 +7,8 @@ use libgssapi::error::{Error, MajorFlags};
 use libgssapi::name::Name;
 use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL};
 
+/// The first byte of a client's first token (RFC 2743 §3.1).
+const INITIAL_TOKEN_TAG: u8 = 0x60;
 /// The bit of the security layer "none".
 const NO_SECURITY_LAYER: u8 = 1;
 /// The server's offer: no security layer, and a buffer of 65,536 bytes.
@@ -118,7 +120,8 @@ impl Login {
 
     /// Verifies the client's ticket. Returns the server's proof, if the client has asked for one.
     fn accept(&mut self, service: &Service, token: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
-        require(!token.is_empty(), "another SASL mechanism than GSSAPI")?;
+        // The library reports other tokens with an unspecified error.
+        require(token.first() == Some(&INITIAL_TOKEN_TAG), "another SASL mechanism than GSSAPI")?;
         let proof = self.context.step(token, None)?;
         let is_kerberos = self.context.is_complete() && self.context.mechanism()? == GSS_MECH_KRB5;
         require(is_kerberos, "another GSSAPI mechanism than Kerberos")?;

@@ -29,13 +29,10 @@ def write_stores(certificates, kind, password=PASSWORD):
     """Returns a key store and a trust store of the kind `p12`, `legacy.p12`, `jks` or `pem`."""
     keys = certificates.cert.with_name(f"keys.{kind}")
     trusted = certificates.cert.with_name(f"trusted.{kind}")
-    passout = ["-passout", f"pass:{password}"]
     if kind == "pem":
-        key = output(
-            "openssl", "pkcs8", "-topk8", "-v1", "PBE-SHA1-3DES", "-in", certificates.key, *passout
-        )
+        key = output("openssl", "pkcs8", "-topk8", "-nocrypt", "-in", certificates.key)
         keys.write_text(f"{key}\n{certificates.cert.read_text()}")
-        return keys, certificates.ca
+        return keys, shutil.copy(certificates.ca, trusted)
     bundle = keys.with_name("bundle.p12")
     inputs = ["-in", certificates.cert, "-inkey", certificates.key, "-certfile", certificates.ca]
     run("openssl", "pkcs12", "-export", *inputs, "-out", bundle, "-passout", "pass:bundle")

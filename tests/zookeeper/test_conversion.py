@@ -5,11 +5,11 @@ import ssl
 import pytest
 
 from tests.harness.certificates import Certificates
-from tests.harness.processes import CommandFailed
+from tests.harness.processes import CommandFailed, run
 from tests.harness.waiting import eventually
 from tests.harness.zookeeper import Ensemble, four_letter_word
 from tests.zookeeper import wire
-from tests.zookeeper.stores import convert, tls_settings, write_stores
+from tests.zookeeper.stores import PASSWORD, convert, tls_settings, write_stores
 from tests.zookeeper.tools import DIGEST_ID, zk
 
 NETTY = "org.apache.zookeeper.server.NettyServerCnxnFactory"
@@ -37,7 +37,8 @@ def behaviour(address, secure_address, certificates):
 def test_clients_see_the_same_settings(sandbox, kind):
     certificates = Certificates(sandbox.path)
     secure_address = sandbox.address()
-    config = tls_settings("ssl", write_stores(certificates, kind)) | {
+    password = "" if kind == "pem" else PASSWORD
+    config = tls_settings("ssl", write_stores(certificates, kind), password) | {
         "tickTime": 700,
         "secureClientPortAddress": "127.0.0.1",
         "secureClientPort": secure_address.split(":")[1],
@@ -67,7 +68,11 @@ def test_clients_see_the_same_settings(sandbox, kind):
     eventually("the port opens", lambda: four_letter_word(address, "ruok"))
     assert behaviour(address, secure_address, certificates) == expected
 
+    if kind == "pem":
+        # ZooKeeper can decrypt this old scheme, which the conversion refuses.
+        encrypt = ["openssl", "pkcs8", "-topk8", "-v1", "PBE-SHA1-3DES", "-passout", "pass:other"]
+        run(*encrypt, "-in", certificates.key, "-out", config["ssl.keyStore.location"])
     with open(server.data_dir / "zoo.cfg", "a") as file:
-        file.write("ssl.keyStore.password=wrong\n")
-    with pytest.raises(CommandFailed, match="with its password"):
+        file.write("ssl.keyStore.password=other\n")
+    with pytest.raises(CommandFailed, match="openssl pkey" if kind == "pem" else "its password"):
         convert(server, *options)

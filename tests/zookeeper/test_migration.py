@@ -163,7 +163,10 @@ def test_a_refused_or_interrupted_migration_leaves_zookeeper_usable(sandbox):
             site.run(*arguments, directories=directories)
     stray = wire.Session(site.import_address, 4000)
     assert stray.error_of(wire.GET_CHILDREN, "/", False) != 0
-    eventually("its session expires", lambda: not site.cluster.members[0].metrics()["tenure_zookeeper_sessions"])
+    eventually(
+        "its session expires",
+        lambda: not site.cluster.members[0].metrics()["tenure_zookeeper_sessions"],
+    )
 
     # Copies that were made before the last write.
     copies = [shutil.copytree(it.data_dir, f"{it.data_dir}-copy") for it in (first, second)]
@@ -201,9 +204,8 @@ def test_the_pause_for_a_million_znodes(sandbox, quick):
     print(site.run("--dry-run"))
 
     acknowledged = []
-    with kazoo_client(
-        address, timeout=30, connection_retry={"max_tries": -1, "backoff": 1}
-    ) as client:
+    retry = {"max_tries": -1, "backoff": 1}
+    with kazoo_client(address, timeout=30, connection_retry=retry) as client:
 
         def write():
             client.retry(client.set, "/p0", str(len(acknowledged)).encode())
@@ -211,7 +213,12 @@ def test_the_pause_for_a_million_znodes(sandbox, quick):
 
         session_id = client.client_id[0]
         with repeating(write, interval=0.01):
-            report = site.run("--cutover-command", f"kill -9 {site.zookeeper.pids}; sleep 0.2")
+            try:
+                report = site.run("--cutover-command", f"kill -9 {site.zookeeper.pids}")
+            except CommandFailed:
+                # The writer would wait for a connection without end.
+                client.stop()
+                raise
             count = len(acknowledged)
             eventually("the client writes again", lambda: len(acknowledged) > count + 1)
         assert client.client_id[0] == session_id

@@ -1,6 +1,7 @@
 """A realm of MIT Kerberos, and ZooKeeper's clients in it."""
 
 import os
+import socket
 import subprocess
 from pathlib import Path
 
@@ -13,6 +14,12 @@ REALM = "EXAMPLE.COM"
 SERVICE = "zookeeper/127.0.0.1"
 
 
+def is_listening(address):
+    host, port = address.split(":")
+    with socket.socket() as connection:
+        return connection.connect_ex((host, int(port))) == 0
+
+
 class Realm:
     """A running KDC with the principal `SERVICE`. Sets the environment for all later processes."""
 
@@ -21,13 +28,14 @@ class Realm:
         self.bin = programs.conda("krb5=1.22.2")
         programs.debian("libkrb5-dev", "libclang-dev")
         helper = programs.cargo("kerberos", "tenure-kerberos")
-        address = sandbox.address()
+        # The KDC serves only TCP, because the sandbox reserves its port with a UDP socket.
+        address = self.address = sandbox.address()
         self.config = sandbox.write(
             "krb5.conf",
             f"[libdefaults]\ndefault_realm = {REALM}\nrdns = false\nudp_preference_limit = 1\n"
             "dns_canonicalize_hostname = false\ndns_lookup_kdc = false\n"
             f"[realms]\n{REALM} = {{\nkdc = {address}\ndatabase_name = {sandbox.path}/principals\n"
-            f"key_stash_file = {sandbox.path}/stash\nkdc_listen = {address}\n"
+            f'key_stash_file = {sandbox.path}/stash\nkdc_listen = ""\n'
             f"kdc_tcp_listen = {address}\n}}\n",
         )
         monkeypatch.setenv("KRB5_CONFIG", str(self.config))
@@ -40,7 +48,7 @@ class Realm:
 
     def start(self):
         self.kdc = self.sandbox.start("kdc", self._program("krb5kdc"), "-n")
-        eventually("the KDC runs", lambda: self.ticket_cache(SERVICE))
+        eventually("the KDC runs", lambda: is_listening(self.address))
 
     def kadmin(self, *command):
         run(self._program("kadmin.local"), *command)

@@ -102,20 +102,22 @@ def test_logins_survive_kills_a_key_rotation_and_an_outage_of_the_kdc(realm, zoo
     kill_each_server(starts_again=zookeeper_system == "tenure")
 
 
-def test_a_fault_of_the_server_is_no_failed_login(realm):
-    """A client takes AuthFailed as final, so the member closes the connection instead."""
+@pytest.mark.parametrize("fault", ["helper", "keytab"])
+def test_a_fault_of_the_server_is_no_failed_login(realm, fault):
+    """The Java client takes AuthFailed as final, so the member closes the connection instead."""
     cluster = servers_in(realm, "tenure", 1).start()
     member = cluster.members[0]
     realm.add("ann")
-    for library in ("java", "kazoo"):
-        hidden = realm.keytab.rename(realm.keytab.with_suffix(".hidden"))
-        failures = member.log().count("cannot verify a Kerberos login")
-        helper = int(output("pgrep", "--parent", member.process.pid))
-        os.kill(helper, signal.SIGKILL if library == "java" else signal.SIGCONT)
-        client = realm.client(library, "ann", cluster.connect_string)
-        eventually("a login fails", lambda n=failures: member.log().count("cannot verify") > n)
+    hidden = realm.keytab.with_suffix(".hidden")
+    if fault == "helper":
+        os.kill(int(output("pgrep", "--parent", member.process.pid)), signal.SIGKILL)
+    else:
+        realm.keytab.rename(hidden)
+    client = realm.client("java", "ann", cluster.connect_string)
+    eventually("a login fails", lambda: "cannot verify a Kerberos login" in member.log())
+    if fault == "keytab":
         hidden.rename(realm.keytab)
-        assert client()[1] == f"sasl:ann@{REALM}"
+    assert client()[1] == f"sasl:ann@{REALM}"
 
 
 def test_passwords_in_a_section_with_kerberos_are_ignored(realm, zookeeper_system):

@@ -22,7 +22,7 @@ def owners(address):
     session = wire.Session(address)
     lines = four_letter_word(address, "dump").splitlines()
     stats = {it[1:]: session.call(wire.EXISTS, it[1:], False)[0] for it in lines if it[:2] == "\t/"}
-    return {path: (stat["ephemeralOwner"], stat["czxid"]) for path, stat in stats.items()}
+    return {path: (stat["owner"], stat["czxid"]) for path, stat in stats.items()}
 
 
 @pytest.mark.timeout(1800)
@@ -33,6 +33,8 @@ def test_kafka_and_a_leader_latch_keep_their_sessions(sandbox, monkeypatch):
     config = tls | tls_settings("ssl.quorum", stores)
     config |= {"sslQuorum": "true", "client.portUnification": "true", "serverCnxnFactory": NETTY}
     config |= {f"kerberos.remove{it}FromPrincipal": "true" for it in ("Host", "Realm")}
+    # ZooKeeper registers this provider by itself only if it has a `secureClientPort`.
+    config["authProvider.x509"] = "org.apache.zookeeper.server.auth.X509AuthenticationProvider"
     properties = [PROVIDER, *realm.jvm_options("Server", SERVICE)]
     zookeeper = Ensemble(sandbox, 3, *properties, config=config).start()
     servers = zookeeper.connect_string

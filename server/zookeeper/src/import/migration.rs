@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_store::znodes::{BUILT_IN, ImportStep, Record};
+use tokio::time::Instant;
 
 use super::probes::Probes;
 use super::quorum::{self, Position, ServerFiles};
@@ -20,6 +21,8 @@ use crate::site::Ensemble;
 /// The interval at which ZooKeeper's servers are asked for their zxids while they are being
 /// stopped.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+/// The time that a killed server gets to close its ports. The kernel frees its heap first.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A migration in progress. Call its methods in the order in which they are listed.
 pub struct Migration {
@@ -121,10 +124,17 @@ impl Migration {
     ///
     /// Fails if one of its servers accepts a connection.
     pub async fn check_stopped(&self) -> Result<(), ImportError> {
-        let Some(address) = self.probes.find_running().await else { return Ok(()) };
-        Err(ImportError::Unproven(format!(
-            "ZooKeeper still listens at {address}: the cutover command must stop all its servers"
-        )))
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        while let Some(address) = self.probes.find_running().await {
+            if Instant::now() >= deadline {
+                return Err(ImportError::Unproven(format!(
+                    "ZooKeeper still listens at {address}: the cutover command must stop all its \
+                     servers"
+                )));
+            }
+            tokio::time::sleep(EXIT_TIMEOUT / 100).await;
+        }
+        Ok(())
     }
 
     /// Reads the rest of the newest history among the servers' files.
