@@ -19,6 +19,7 @@ struct Counter(u64);
 impl StateMachine for Counter {
     type Command = ();
     type Output = u64;
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, _: &()) -> u64 {
         self.0 += 1;

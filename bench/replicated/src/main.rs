@@ -18,6 +18,7 @@ struct Counter(u64);
 impl StateMachine for Counter {
     type Command = u64;
     type Output = u64;
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, amount: &u64) -> u64 {
         self.0 += amount;

@@ -51,9 +51,12 @@ pub use lane::{LaneBounds, LaneQueue};
 pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{LogWorker, StartedJob};
+#[doc(hidden)]
+pub use machine::DatabaseMethods;
 pub use machine::{
-    ClusterEvent, Codec, Context, FileId, FileInfo, Garbage, Notice, Receipt, SessionId, Sessions,
-    Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, View,
+    Batch, ClusterEvent, Codec, Context, Database, FileId, FileInfo, Garbage, Notice, Receipt,
+    SessionId, Sessions, Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
+    StateReplaced, Transaction, View,
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_state, load_with_serde, save_state, save_with_serde};

@@ -18,7 +18,7 @@ use crate::apply::{self, ApplyError, NotUnderstood};
 use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
 use crate::checkpoint::worker::CheckpointWorker;
-use crate::database::{DatabaseError, failed};
+use crate::database::{self, DatabaseError, failed};
 use crate::feature_level::{Incompatible, Release};
 use crate::first_term::first_term;
 use crate::identity::InitialState;
@@ -364,10 +364,11 @@ fn recover_database<M: StateMachine, D: Disk>(
     }
     let hash_after = |stored: &[Entry]| Some(apply::digest_after(&state.cluster, stored)?.hash());
     state.database.verify(entries, hash_after)?;
-    // A missing method must not go unnoticed until a follower needs a snapshot.
-    drop(state.machine.view().map_err(failed("view"))?);
+    state.database.verify_data(&state.machine)?;
+    // A view that fails must not go unnoticed until a follower needs a snapshot.
+    drop(database::open_view(&state.machine).map_err(failed("view"))?);
     // The previous process may have ended between `load` and `sync`.
-    state.database.sync(&mut state.machine)?;
+    database::sync(&mut state.machine)?;
     Ok(checkpoints.remove_loaded_copy()?)
 }
 

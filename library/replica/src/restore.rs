@@ -15,9 +15,6 @@ use crate::machine::StateMachine;
 use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
 use crate::state::State;
 
-/// The maximum number of entries that a restore applies to a database in one transaction.
-const TRANSACTION_ENTRIES: u64 = 1024;
-
 /// A restore in progress, which writes a backup's checkpoint into the checkpoint directory of a
 /// member that has never run. The member has no checkpoint until [`FirstCheckpoint::write`].
 pub struct Restore<M, D: Disk> {
@@ -146,12 +143,9 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
         } else {
             None
         };
+        // No restart will replay these entries, so their outputs need not be kept in receipts.
+        self.state.database.release_receipts();
         self.state.replay_if(entry, &self.snapshot.configuration, false)?;
-        let State { database, machine, .. } = &mut self.state;
-        if id.index.0.is_multiple_of(TRANSACTION_ENTRIES) || database.is_receipt_full() {
-            database.release_receipts();
-            database.commit(machine)?;
-        }
         (self.snapshot.last_included, self.snapshot.time) = (id, time);
         if let Some(next) = next {
             self.snapshot.configuration = next;

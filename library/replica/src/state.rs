@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tenure_raft::{Index, NodeId};
 
-use crate::database::{Database, DatabaseError};
+use crate::database::{DatabaseError, Ledger};
 use crate::identity::HistoryId;
 use crate::machine::sessions::SessionTable;
 use crate::machine::{SnapshotWriter, StateMachine};
@@ -17,7 +17,7 @@ pub struct State<M> {
     pub(crate) machine: M,
     pub(crate) cluster: ClusterState,
     pub(crate) sessions: Arc<SessionTable>,
-    pub(crate) database: Database,
+    pub(crate) database: Ledger,
     pub(crate) applied_index: Index,
     /// Whether this is a copy for a worker, while the replica keeps the original.
     pub(crate) is_fork: bool,
@@ -52,8 +52,8 @@ impl<M: StateMachine> State<M> {
         if self.is_unsettled() {
             return None;
         }
-        let is_compared =
-            !self.may_have_newer_fields() && !self.has_stored(self.applied_index.next());
+        let is_compared = !self.cluster.may_hash_differently::<M>()
+            && !self.has_stored(self.applied_index.next());
         Some(Position {
             history_id: self.cluster.history_id?,
             index: self.applied_index,
@@ -69,7 +69,7 @@ impl<M: StateMachine> State<M> {
             machine,
             cluster: ClusterState::default(),
             sessions: Arc::default(),
-            database: Database::default(),
+            database: Ledger::default(),
             applied_index,
             is_fork: false,
         }
@@ -96,19 +96,13 @@ impl<M: StateMachine> State<M> {
 
     /// The cluster's feature level as the state machine sees it, which is at least 1.
     pub fn feature_level(&self) -> u8 {
-        self.cluster.level.max(1)
+        self.cluster.machine_level()
     }
 
     /// Whether the first leader has set the cluster's feature level. Until then, the state machine
     /// sees level 1.
     pub fn has_feature_level(&self) -> bool {
         self.cluster.level > 0
-    }
-
-    /// Whether the state machine may have fields that releases at the cluster's feature level lack.
-    pub(crate) fn may_have_newer_fields(&self) -> bool {
-        let is_unknown = !self.has_feature_level() && M::FEATURE_LEVEL > 1;
-        self.cluster.older_state::<M>().is_some() || is_unknown && M::state_shape().is_known()
     }
 
     /// Writes the state machine's snapshot to `out`, as for a checkpoint: the whole state, or only
@@ -132,7 +126,7 @@ impl<M: StateMachine> State<M> {
 
     /// Whether the machine's database contains the entry at `index` already.
     pub(crate) fn has_stored(&self, index: Index) -> bool {
-        M::HAS_DATABASE && self.database.stamp.index >= index
+        M::HAS_DATABASE && self.database.contains(index)
     }
 
     /// Checks that a member without a data directory may begin with `machine`.
@@ -141,7 +135,7 @@ impl<M: StateMachine> State<M> {
     ///
     /// Fails if the machine has a database with data or receipts.
     pub fn check_unused(machine: &M) -> Result<(), DatabaseError> {
-        Database::check_unused(machine)
+        Ledger::check_unused(machine)
     }
 }
 
@@ -209,7 +203,7 @@ impl<M: StateMachine> Slot<M> {
                 machine,
                 cluster,
                 sessions: state.sessions.clone(),
-                database: Database::default(),
+                database: Ledger::default(),
                 applied_index,
                 is_fork: true,
             }));

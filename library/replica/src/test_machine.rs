@@ -30,8 +30,9 @@ impl Codec for Append {
 impl StateMachine for Text {
     type Command = Append;
     type Output = ();
+    type Event = ();
 
-    fn apply(&mut self, _: &mut Context<'_>, command: &Append) {
+    fn apply(&mut self, _: &mut Context, command: &Append) {
         self.0 += &command.0;
     }
 

@@ -13,6 +13,7 @@ struct Counter(i64);
 impl StateMachine for Counter {
     type Command = i64;
     type Output = i64;
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, amount: &i64) -> i64 {
         self.0 = self.0.saturating_add(*amount);

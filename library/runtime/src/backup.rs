@@ -194,7 +194,7 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
 /// Returns [`StartError::Backup`] if the backup is corrupt or incomplete, or belongs to another
 /// state machine, and [`StartError::NotEmpty`] if the directory already holds a member's data. The
 /// errors of [`Member::start`] can occur too. A partly restored member cannot be started, but the
-/// restore can be repeated; [a database](StateMachine::HAS_DATABASE) must be emptied first.
+/// restore can be repeated; [a database](crate::Database) must be emptied first.
 pub async fn restore<M: StateMachine>(
     options: &Options,
     machine: M,

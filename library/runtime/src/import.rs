@@ -11,7 +11,7 @@ use crate::options::Options;
 /// `machine`. Start the member as usual, and then [add](crate::Member::add_member) the others,
 /// which receive the state from it.
 ///
-/// [A database](StateMachine::HAS_DATABASE) is not copied: it gets a receipt, and becomes the
+/// [A database](crate::Database) is not copied: it gets a receipt, and becomes the
 /// member's own. Nothing else may write to it from then on.
 ///
 /// The state must have the machine's [feature level](StateMachine::FEATURE_LEVEL). If it still

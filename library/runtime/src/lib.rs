@@ -22,6 +22,7 @@ mod predecessor;
 mod session;
 pub mod simulation;
 mod start;
+mod stream;
 mod subscription;
 pub mod testing;
 mod transport;
@@ -47,9 +48,9 @@ pub use tenure_raft as raft;
 pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
-    ChangeFailure, ChangeRefusal, Codec, Context, EarlyCommit, Failure, FeatureLevel, Lag,
-    OptionNames, Receipt, ReplicaStatus, Sessions, SnapshotReader, SnapshotWriter, StateMachine,
-    View, opaque_paths,
+    Batch, ChangeFailure, ChangeRefusal, Codec, Context, Database, EarlyCommit, Failure,
+    FeatureLevel, Lag, OptionNames, Receipt, ReplicaStatus, Sessions, SnapshotReader,
+    SnapshotWriter, StateMachine, Transaction, View, opaque_paths,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};

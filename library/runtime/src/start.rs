@@ -47,7 +47,7 @@ const HANDSHAKE_THREAD: &str = "peer-handshakes";
 impl<M: StateMachine> Member<M> {
     /// Starts a member. The first start bootstraps or joins a cluster, and later starts recover
     /// from the data directory. `machine` must be in its initial state, which must be the same on
-    /// all members. [A database](StateMachine::HAS_DATABASE) must be empty at the first start, and
+    /// all members. [A database](crate::Database) must be empty at the first start, and
     /// the member's own afterwards. To begin with existing data, see [`import`](crate::import).
     ///
     /// Must be called in a tokio runtime with I/O and timers enabled. The disk is read on the

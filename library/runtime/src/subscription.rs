@@ -3,19 +3,25 @@
 //! A subscriber starts to receive events before it reads the value, so that none is missed. The
 //! read returns the applied index, and events up to that index are skipped.
 
-use std::any::Any;
-use std::marker::PhantomData;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
+use futures_core::Stream;
 use tenure_raft::Index;
-use tenure_replica::{Failure, Notice, Replica, StateMachine, StateReplaced};
+use tenure_replica::{Failure, Notice, Replica, StateMachine};
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::member::Member;
+use crate::stream::{Polled, Source};
 
-/// A stream of the events of type `E` that follow a value of type `T`: see [`Member::subscribe`]. A
+/// A [`Stream`] of the events that follow a value of type `T`: see [`Member::subscribe`]. A
 /// subscription keeps its member running, as a clone of the [`Member`] does.
-pub struct Subscription<M: StateMachine, T, E> {
+pub struct Subscription<M: StateMachine<Event: Clone>, T: Send + 'static>(Polled<Subscriber<M, T>>);
+
+struct Subscriber<M: StateMachine, T> {
     member: Member<M>,
     view: Arc<dyn Fn(&M) -> T + Send + Sync>,
     notices: broadcast::Receiver<Notice>,
@@ -23,7 +29,6 @@ pub struct Subscription<M: StateMachine, T, E> {
     /// Events up to this index are skipped. `None` if events have been lost, so that the value must
     /// be read again.
     seen: Option<Index>,
-    events: PhantomData<fn() -> E>,
 }
 
 /// An item of a [`Subscription`].
@@ -39,8 +44,8 @@ pub enum Update<T, E> {
 
 impl<M: StateMachine> Member<M> {
     /// Reads a value like [`Member::read`], and subscribes to the events that follow it. No event
-    /// is missed, and no event is already reflected in the value. The events are the values of type
-    /// `E` that `apply` passes to [`Context::notify`](crate::Context::notify).
+    /// is missed, and no event is already reflected in the value. The events are the values
+    /// that `apply` passes to [`Context::notify`](crate::Context::notify).
     ///
     /// A slow subscriber never delays the member. A subscriber that falls more than
     /// [`max_queued_events`](crate::Options::max_queued_events()) behind gets an
@@ -50,7 +55,7 @@ impl<M: StateMachine> Member<M> {
     /// ```
     /// # use tenure_runtime::{Member, StateMachine, Update};
     /// # #[derive(Clone)] struct Added(u64);
-    /// # async fn follow<M: StateMachine>(
+    /// # async fn follow<M: StateMachine<Event = Added>>(
     /// #     member: Member<M>,
     /// #     total: fn(&M) -> u64,
     /// # ) -> Result<(), Box<dyn std::error::Error>> {
@@ -68,21 +73,19 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     ///
     /// Fails like [`Member::read`].
-    pub async fn subscribe<T: Send + 'static, E: Any + Clone>(
+    pub async fn subscribe<T: Send + 'static>(
         &self,
         view: impl Fn(&M) -> T + Send + Sync + 'static,
-    ) -> Result<(T, Subscription<M, T, E>), Failure> {
+    ) -> Result<(T, Subscription<M, T>), Failure>
+    where
+        M::Event: Clone,
+    {
         let notices = self.shared.notices.upgrade().ok_or(Failure::Stopped)?.subscribe();
-        let mut subscription = Subscription {
-            member: self.clone(),
-            view: Arc::new(view),
-            notices,
-            seen: None,
-            events: PhantomData,
-        };
-        let (value, index) = self.read_replica(subscription.reader()).await?;
-        subscription.seen = Some(index);
-        Ok((value, subscription))
+        let mut subscriber =
+            Subscriber { member: self.clone(), view: Arc::new(view), notices, seen: None };
+        let (value, index) = self.read_replica(subscriber.reader()).await?;
+        subscriber.seen = Some(index);
+        Ok((value, Subscription(Polled::new(subscriber))))
     }
 
     /// The index of the last entry that this member has applied. After a restart, the index starts
@@ -111,19 +114,41 @@ impl<M: StateMachine> Member<M> {
     }
 }
 
-impl<M: StateMachine, T: Send + 'static, E: Any + Clone> Subscription<M, T, E> {
+impl<M: StateMachine<Event: Clone>, T: Send + 'static> Subscription<M, T> {
     /// Waits for the next update. Returns `None` once the member has stopped. This method is cancel
     /// safe.
-    pub async fn next(&mut self) -> Option<Update<T, E>> {
+    pub async fn next(&mut self) -> Option<Update<T, M::Event>> {
+        poll_fn(|context| self.0.poll_next(context)).await
+    }
+}
+
+impl<M: StateMachine<Event: Clone>, T: Send + 'static> Stream for Subscription<M, T> {
+    type Item = Update<T, M::Event>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.get_mut().0.poll_next(context)
+    }
+}
+
+impl<M: StateMachine<Event: Clone>, T: Send + 'static> fmt::Debug for Subscription<M, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscription").finish_non_exhaustive()
+    }
+}
+
+impl<M: StateMachine<Event: Clone>, T: Send + 'static> Source for Subscriber<M, T> {
+    type Item = Update<T, M::Event>;
+
+    async fn next(&mut self) -> Option<Self::Item> {
         while let Some(seen) = self.seen {
             match self.notices.recv().await {
                 Ok(notice) if notice.index() <= seen => {}
-                Ok(notice) if notice.get::<StateReplaced>().is_none() => {
-                    if let Some(event) = notice.get::<E>() {
-                        return Some(Update::Event(event.clone()));
-                    }
-                }
-                Ok(_) | Err(RecvError::Lagged(_)) => self.seen = None,
+                Ok(notice) => match notice.get::<M::Event>() {
+                    Some(event) => return Some(Update::Event(event.clone())),
+                    // The only other notice says that the state was replaced.
+                    None => self.seen = None,
+                },
+                Err(RecvError::Lagged(_)) => self.seen = None,
                 Err(RecvError::Closed) => return None,
             }
         }
@@ -132,8 +157,10 @@ impl<M: StateMachine, T: Send + 'static, E: Any + Clone> Subscription<M, T, E> {
         self.seen = Some(index);
         Some(Update::Reset(value))
     }
+}
 
-    fn reader(&self) -> impl FnOnce(&Replica<M>) -> (T, Index) + Send + use<M, T, E> {
+impl<M: StateMachine, T> Subscriber<M, T> {
+    fn reader(&self) -> impl FnOnce(&Replica<M>) -> (T, Index) + Send + use<M, T> {
         let view = self.view.clone();
         move |replica| {
             (

@@ -13,8 +13,9 @@
 //! impl StateMachine for Sum {
 //!     type Command = u64;
 //!     type Output = u64;
+//!     type Event = ();
 //!
-//!     fn apply(&mut self, _: &mut Context<'_>, command: &u64) -> u64 {
+//!     fn apply(&mut self, _: &mut Context, command: &u64) -> u64 {
 //!         self.0 += command;
 //!         self.0
 //!     }

@@ -1,10 +1,17 @@
 //! The leader and the members, as one member sees them.
 
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_core::Stream;
 use tenure_raft::{Configuration, NodeId, Term};
 use tenure_replica::MemberInfo;
 use tokio::sync::watch;
+
+use crate::stream::{Polled, Source};
 
 /// This member's view of the leader. The view may be stale: a deposed leader can take up to an
 /// election timeout to notice.
@@ -91,9 +98,11 @@ pub enum Change {
     Members(Vec<ClusterMember>),
 }
 
-/// A stream of leadership and membership changes. The stream begins with the current values. A
+/// A [`Stream`] of leadership and membership changes. The stream begins with the current values. A
 /// reader that falls behind gets only the latest values.
-pub struct Changes {
+pub struct Changes(Polled<Watchers>);
+
+struct Watchers {
     leadership: watch::Receiver<Leadership>,
     members: watch::Receiver<Vec<ClusterMember>>,
 }
@@ -105,12 +114,34 @@ impl Changes {
     ) -> Changes {
         leadership.mark_changed();
         members.mark_changed();
-        Changes { leadership, members }
+        Changes(Polled::new(Watchers { leadership, members }))
     }
 
     /// Waits for the next change. Returns `None` once the member has stopped. This method is cancel
     /// safe.
     pub async fn next(&mut self) -> Option<Change> {
+        poll_fn(|context| self.0.poll_next(context)).await
+    }
+}
+
+impl Stream for Changes {
+    type Item = Change;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Change>> {
+        self.get_mut().0.poll_next(context)
+    }
+}
+
+impl fmt::Debug for Changes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Changes").finish_non_exhaustive()
+    }
+}
+
+impl Source for Watchers {
+    type Item = Change;
+
+    async fn next(&mut self) -> Option<Change> {
         tokio::select! {
             biased;
             Ok(()) = self.members.changed() => {

@@ -14,7 +14,7 @@ pub(crate) struct Directory(Option<TempDir>);
 
 /// The content of a [`Directory`] at one moment: the bytes of each file by its relative path, or
 /// `None` for a subdirectory, which precedes its files.
-#[derive(Default)]
+#[derive(Default, Clone, PartialEq)]
 pub(crate) struct Image(Vec<(PathBuf, Option<Vec<u8>>)>);
 
 impl Directory {
@@ -50,11 +50,12 @@ impl Directory {
     }
 
     /// Returns a new directory with the files of `image`.
-    pub(crate) fn copy_at(&self, image: Image) -> Directory {
-        let copy = Directory::new(self.0.is_some());
-        for (name, bytes) in image.0 {
+    pub(crate) fn with(image: &Image) -> Directory {
+        let copy = Directory::new(true);
+        for (name, bytes) in &image.0 {
             let path = copy.path().join(name);
-            let created = bytes.map_or_else(|| fs::create_dir(&path), |it| fs::write(&path, it));
+            let created =
+                bytes.as_ref().map_or_else(|| fs::create_dir(&path), |it| fs::write(&path, it));
             created.expect("the temporary directory can be written");
         }
         copy
@@ -78,8 +79,8 @@ impl MemberDirectory {
     /// Returns the directory for the member's next process.
     pub(crate) fn reopen(&mut self) -> &Path {
         self.before_sync();
-        if let Some(image) = self.crashed.take() {
-            self.directory = self.directory.copy_at(image);
+        if let Some(image) = self.crashed.take().filter(|_| self.directory.0.is_some()) {
+            self.directory = Directory::with(&image);
         }
         self.directory.path()
     }

@@ -6,6 +6,7 @@
 
 mod checker;
 mod clients;
+mod conformance;
 mod directory;
 mod driver;
 mod plan;

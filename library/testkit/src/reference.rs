@@ -36,6 +36,17 @@ impl<V: PartialEq + Debug + 'static> View for V {
     }
 }
 
+/// The user's view of a state, and the state's timer, which a view easily omits.
+#[derive(PartialEq)]
+pub(crate) struct WithTimer<V>(pub(crate) V, pub(crate) Option<ClusterTime>);
+
+impl<V: Debug> Debug for WithTimer<V> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)?;
+        self.1.map_or(Ok(()), |at| write!(f, "\nnext_timer: {}", at.0))
+    }
+}
+
 type Function<M, T> = Box<dyn Fn(&M) -> T>;
 type Generate<M> = dyn Fn(&mut Random, &M) -> <M as StateMachine>::Command;
 
@@ -53,7 +64,7 @@ pub(crate) struct Subject<M: StateMachine> {
 pub(crate) struct Reference<'a, M: StateMachine> {
     pub(crate) subject: &'a Subject<M>,
     state: State<M>,
-    directory: Directory,
+    _directory: Directory,
     /// The result of each applied entry, by log index. Element 0 has the initial state.
     steps: Vec<Step<M::Output>>,
 }
@@ -77,7 +88,7 @@ impl<'a, M: Testable> Reference<'a, M> {
             output: None,
             view: (subject.view)(state.machine()),
         };
-        Reference { subject, state, directory, steps: vec![first] }
+        Reference { subject, state, _directory: directory, steps: vec![first] }
     }
 
     pub(crate) fn last_index(&self) -> Index {
@@ -117,19 +128,15 @@ impl<'a, M: Testable> Reference<'a, M> {
         let command =
             if let Payload::Command(bytes) = &entry.payload { command_bytes(bytes) } else { None };
         let is_due = index.0.is_multiple_of(ROUND_TRIP_ENTRIES) || index.0 < ROUND_TRIP_ENTRIES;
-        let checks_database = is_due && M::HAS_DATABASE;
         let level_before = self.feature_level();
-        let open_view = checks_database.then(|| self.state.machine().view());
+        let open_view = M::DATABASE.filter(|_| is_due).map(|it| (it.view)(self.state.machine()));
         let output = self
             .state
             .replay(entry, before)
             .map_err(|error| Violation::Stopped(error.to_string()))?;
-        let uncommitted = checks_database.then(|| self.directory.copy_at(self.directory.capture()));
-        self.state.commit().map_err(|error| Violation::Stopped(error.to_string()))?;
         let view = (self.subject.view)(self.state.machine());
         self.steps.push(Step { command, time, output: output.and_then(Result::ok), view });
-        if let Some((open_view, uncommitted)) = open_view.zip(uncommitted) {
-            self.check_atomicity(&uncommitted)?;
+        if let Some(open_view) = open_view {
             self.check_isolation(open_view, level_before)?;
         }
         if let Some((name, _)) =
@@ -145,17 +152,6 @@ impl<'a, M: Testable> Reference<'a, M> {
                 .map_err(|diff| Violation::Snapshot { entry: self.describe(index), diff })?;
         }
         Ok(())
-    }
-
-    /// Checks that a crash before the last commit, which has left `directory`, undoes that entry.
-    fn check_atomicity(&self, directory: &Directory) -> Result<(), Violation> {
-        let found = (self.subject.view)(&(self.subject.open)(directory.path()));
-        if self.steps.iter().rev().skip(1).any(|step| step.view.equals(&*found)) {
-            return Ok(());
-        }
-        let committed = self.view(self.last_index().previous());
-        let diff = diff(("committed", &committed), ("after the crash", &found));
-        Err(Violation::NotAtomic { entry: self.describe(self.last_index()), diff })
     }
 
     /// Checks that a view which was opened before the last entry does not see that entry.

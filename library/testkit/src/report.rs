@@ -16,6 +16,8 @@ pub struct Report {
     pub crashes: u64,
     /// The number of times that a machine lost power.
     pub power_losses: u64,
+    /// The number of crashes at random moments inside a database's methods.
+    pub database_crashes: u64,
     /// The number of network partitions.
     pub partitions: u64,
     /// The number of times that a process was paused.
@@ -88,12 +90,22 @@ pub enum Violation {
         /// The diff from the saved state to the loaded state, or the error of `save` or `load`.
         diff: String,
     },
-    /// A database has stored a part of a transaction before its commit.
-    #[error("a crash before `commit` does not undo {entry}, so it would be applied twice\n{diff}")]
+    /// A crash leaves a database whose data and receipts do not belong together.
+    #[error(
+        "after a crash, the database's data does not match its receipts, so commands would be \
+         applied twice or lost: `write` and `load` must be atomic\n{diff}"
+    )]
     NotAtomic {
-        /// The entry that was applied, but not committed.
-        entry: String,
-        /// The diff from the last committed state to the state of the reopened database.
+        /// The diff from the state that the receipts stand for to that of the reopened database,
+        /// or a description of the receipts.
+        diff: String,
+    },
+    /// A database breaks another rule of its trait.
+    #[error("the database breaks its contract: {rule}\n{diff}")]
+    Contract {
+        /// The broken rule.
+        rule: &'static str,
+        /// The diff from the expected value to the database's, or an error message.
         diff: String,
     },
     /// A view of a database does not save the state in which it was opened.

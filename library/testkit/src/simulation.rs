@@ -11,9 +11,9 @@ use tenure_replica::StateMachine;
 use tenure_sim_cluster::Random;
 
 use crate::clients::Clients;
-use crate::driver;
-use crate::reference::{Subject, Testable, View};
+use crate::reference::{Subject, Testable, View, WithTimer};
 use crate::report::{Report, Violation, diff};
+use crate::{conformance, driver};
 
 /// A simulation test of the state machine `M`. After [`upgrade_to`](Self::upgrade_to), the test
 /// covers a rolling upgrade from the release `Old` to `M`.
@@ -46,15 +46,20 @@ impl<M: Testable> Simulation<M> {
         Simulation::with_database(move |_| new(), generate, view)
     }
 
-    /// Like [`Self::with_view`], for a state machine with [a database](StateMachine::HAS_DATABASE).
+    /// Like [`Self::with_view`], for a state machine with [a database](tenure_replica::Database).
     /// `open` opens the database in a directory, or creates it there. After a crash, the directory
     /// has the files that the crash has left.
+    ///
+    /// Each run begins with the conformance suite, which checks every rule of the trait. For
+    /// crashes inside the methods, the suite runs the calling `#[test]` again in a child process.
     pub fn with_database<V: PartialEq + Debug + 'static>(
         open: impl Fn(&Path) -> M + 'static,
         generate: impl Fn(&mut Random, &M) -> M::Command + 'static,
         view: impl Fn(&M) -> V + 'static,
     ) -> Self {
-        let view = Box::new(move |machine: &M| Box::new(view(machine)) as Box<dyn View>);
+        let view = Box::new(move |machine: &M| {
+            Box::new(WithTimer(view(machine), machine.next_timer())) as Box<dyn View>
+        });
         let subject = Subject {
             open: Box::new(open),
             generate: Box::new(generate),
@@ -108,6 +113,10 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
     pub fn check(&self, seeds: Range<u64>) -> Result<Report, (u64, Violation)> {
         let mut sum = Report::default();
         let mut first = None;
+        if M::HAS_DATABASE {
+            let check = || conformance::check(&self.subject, seeds.start);
+            sum.database_crashes = catch_panic(check).map_err(|it| (seeds.start, it))?;
+        }
         for seed in seeds {
             let (report, last_state) = self.run_seed(seed)?;
             sum.add(&report);
@@ -129,18 +138,28 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
     }
 
     fn run_seed(&self, seed: u64) -> Result<(Report, Box<dyn View>), (u64, Violation)> {
-        let result = catch_unwind(AssertUnwindSafe(|| {
+        let result = catch_panic(|| {
             let mut clients = Clients::new(self.old.as_ref(), &self.subject);
             driver::run(&mut clients, seed, self.old.is_some())?;
             clients.finish()
-        }))
-        .unwrap_or_else(|panic| {
-            let text = panic
-                .downcast_ref::<String>()
-                .map(String::as_str)
-                .or(panic.downcast_ref::<&str>().copied());
-            Err(Violation::Stopped(text.unwrap_or("a panic").to_owned()))
         });
         result.map_err(|violation| (seed, violation))
     }
+}
+
+impl<M: StateMachine, Old: StateMachine> Debug for Simulation<M, Old> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Simulation").field("machine", &M::name()).finish_non_exhaustive()
+    }
+}
+
+/// Runs a check, and reports its panic as a violation.
+fn catch_panic<T>(check: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation> {
+    catch_unwind(AssertUnwindSafe(check)).unwrap_or_else(|panic| {
+        let text = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or(panic.downcast_ref::<&str>().copied());
+        Err(Violation::Stopped(text.unwrap_or("a panic").to_owned()))
+    })
 }

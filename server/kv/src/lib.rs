@@ -18,7 +18,7 @@ pub mod zookeeper;
 pub use command::Proposal;
 pub use endings::{Ending, Owner};
 pub use import::Import;
-pub use machine::{Compacted, Kv, Written};
+pub use machine::{Compacted, Kv, Notification, Written};
 pub use renewals::{KeptAlive, RenewalBatch, Renewals};
 pub use values::{Salvaged, UnreadableValue, ValueCache, ValueOptions, ValueStatus};
 pub use view::{KvReplica, ReadPoint, Replica, Status};

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use tenure_raft::{ClusterTime, Term};
 use tenure_replica::takeover::Digest;
 use tenure_replica::{
-    ClusterEvent, Context, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
+    ClusterEvent, Context, Notice, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
 };
 use tenure_store::checkpoint::{Reader, Verifier, Writer};
-use tenure_store::znodes::TreeCommand;
+use tenure_store::znodes::{Outcome, TreeCommand};
 use tenure_store::{
     Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, Cursor, KeyCommand,
     LeaseCommand, LeaseResponse, Limits, OperationCounts, Rejection, Response, Revision, Snapshot,
@@ -20,7 +20,7 @@ use tenure_store::{
 };
 
 use crate::command::Proposal;
-use crate::endings::{self, LeasesAtStake};
+use crate::endings::{self, Ending, LeasesAtStake};
 use crate::values::{self, Salvage, Salvaged, Storage, UnreadableValue, ValueOptions, ValueStatus};
 
 /// Default for the maximum number of keys that a command may touch on the event loop. A larger
@@ -60,7 +60,25 @@ pub struct Written {
     pub work: Work,
 }
 
-/// A [notification](Context::notify) that the store's MVCC history was compacted.
+/// An [event](Context::notify) of the store.
+#[derive(Debug)]
+pub enum Notification {
+    /// A command of ZooKeeper's API was applied.
+    Znodes(Outcome),
+    /// Leases or sessions have ended.
+    Endings(Vec<Ending>),
+    /// The MVCC history was compacted.
+    Compacted(Box<Compacted>),
+}
+
+impl Notification {
+    /// Returns the outcome in a notice of the kind [`Notification::Znodes`].
+    pub fn znodes_of(notice: &Notice) -> Option<&Outcome> {
+        if let Notification::Znodes(outcome) = notice.get()? { Some(outcome) } else { None }
+    }
+}
+
+/// A compaction of the store's MVCC history.
 ///
 /// It carries the state before the compaction, because watches may still need the removed events,
 /// and etcd's API reports a hash of that history.
@@ -182,7 +200,7 @@ impl Kv {
     /// and compactions.
     fn apply_with<E>(
         &mut self,
-        context: &mut Context<'_>,
+        context: &mut Context<Notification>,
         command: &Command,
         execute: impl FnOnce(&mut Kv, u64, bool) -> Result<Written, E>,
     ) -> Result<Written, E> {
@@ -204,19 +222,20 @@ impl Kv {
         let mut endings = leases.map(|it| it.into_endings(&self.store));
         if let Some(outcome) = self.store.take_outcome() {
             endings = Some(endings::of_znodes(command, &outcome));
-            context.notify(outcome);
+            context.notify(Notification::Znodes(outcome));
         }
         if let Some(endings) = endings
             && !endings.is_empty()
             && !context.is_replay
         {
-            context.notify(endings);
+            context.notify(Notification::Endings(endings));
         }
         if let Some((before, revision)) = compaction
             && written.result.is_ok()
         {
             self.storage.on_compacted(before.size_bytes() - self.store.size_bytes());
-            context.notify(Compacted { before, revision, is_replay: context.is_replay });
+            let compacted = Compacted { before, revision, is_replay: context.is_replay };
+            context.notify(Notification::Compacted(Box::new(compacted)));
         }
         Ok(written)
     }
@@ -279,6 +298,7 @@ impl Kv {
 impl StateMachine for Kv {
     type Command = Proposal;
     type Output = Written;
+    type Event = Notification;
     /// Level 2 adds the migration of ZooKeeper's sessions.
     const FEATURE_LEVEL: u8 = 2;
     const STOPS_ON_DISAGREEMENT: bool = false;
@@ -287,7 +307,11 @@ impl StateMachine for Kv {
         Some(if let Command::Znodes(command) = command { command.feature_level() } else { 1 })
     }
 
-    fn apply(&mut self, context: &mut Context<'_>, Proposal(command): &Proposal) -> Written {
+    fn apply(
+        &mut self,
+        context: &mut Context<Notification>,
+        Proposal(command): &Proposal,
+    ) -> Written {
         let execute = |kv: &mut Kv, index, is_awaited| {
             Ok::<_, Infallible>(kv.execute(index, command, is_awaited))
         };
@@ -368,7 +392,11 @@ impl StateMachine for Kv {
         self.store.is_heavy(command, self.max_inline_keys)
     }
 
-    fn try_apply(&mut self, context: &mut Context<'_>, proposal: &Proposal) -> io::Result<Written> {
+    fn try_apply(
+        &mut self,
+        context: &mut Context<Notification>,
+        proposal: &Proposal,
+    ) -> io::Result<Written> {
         // Being able to undo a command costs a copy of the paths that it changes.
         if !self.is_slow(proposal) {
             return Ok(self.apply(context, proposal));
@@ -471,7 +499,7 @@ impl StateMachine for Kv {
     ///
     /// A disagreement raises the CORRUPT alarm, which rejects writes until an operator disarms it,
     /// as in etcd.
-    fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {
+    fn advance(&mut self, context: &mut Context<Notification>, event: ClusterEvent<'_>) {
         let index = context.index.0;
         self.store.set_time(context.time.0);
         self.store.set_term(context.term.0);

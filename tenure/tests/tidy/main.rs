@@ -102,9 +102,10 @@ const REAL_DISK: &str = "library/disk/src/real_disk";
 /// never iterate over the tables, and their hashers have no random seed.
 const LOOKUP_TABLES: [&str; 2] =
     ["lab/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
-/// A file that is exempt from the check that its crate is deterministic. It sleeps between two runs
-/// of a simulation, to detect state machines that read a clock.
-const CLOCK_PROBE: &str = "library/testkit/src/simulation.rs";
+/// Files that are exempt from the check that their crate is deterministic. One sleeps between two
+/// runs of a simulation, to detect state machines that read a clock. One crashes a real process.
+const REAL_TIME: [&str; 2] =
+    ["library/testkit/src/simulation.rs", "library/testkit/src/conformance/crashes.rs"];
 /// The maximum number of lines in a Rust file. A longer file should be split.
 const MAX_LINES: usize = 700;
 
@@ -118,7 +119,8 @@ fn crates_of(product: &str) -> Vec<String> {
     let entries = fs::read_dir(root().join(product)).expect("a product has a directory");
     let mut names: Vec<String> = entries
         .map(|entry| entry.expect("an entry can be read"))
-        .filter(|entry| entry.path().join("Cargo.toml").exists())
+        // A directory without `src` is a workspace of its own.
+        .filter(|entry| entry.path().join("src").exists())
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
         .collect();
     names.sort();
@@ -188,8 +190,9 @@ fn deterministic_crates_use_no_clock_randomness_or_hash_order() {
     let mut found = Vec::new();
     for name in DETERMINISTIC {
         for (file, source) in rust_files_below(&crate_directory(name).join("src")) {
-            if [REAL_DISK, CLOCK_PROBE]
+            if [REAL_DISK]
                 .iter()
+                .chain(&REAL_TIME)
                 .chain(&LOOKUP_TABLES)
                 .any(|exempt| file.starts_with(exempt))
             {

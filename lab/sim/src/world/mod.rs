@@ -9,7 +9,7 @@ pub(crate) mod interventions;
 pub(crate) mod quiescence;
 
 use bytes::Bytes;
-use tenure_kv::{Compacted, Kv, ValueCache, ValueOptions};
+use tenure_kv::{Kv, Notification, ValueCache, ValueOptions};
 use tenure_raft::{ClusterTime, Entry, Index, Payload, Time};
 use tenure_replica::{Notice, RecoveryError, RequestId, command_bytes};
 use tenure_sim_cluster::history::History;
@@ -182,10 +182,10 @@ impl Workload for KvWorkload {
     fn on_notice(front_end: &mut FrontEnd, notice: Notice) {
         // The server also hashes the compacted history, but only for operators: that hash is not
         // part of the state.
-        if let Some(Compacted { before, .. }) = notice.get()
+        if let Some(Notification::Compacted(compacted)) = notice.get()
             && front_end.watches.is_some()
         {
-            front_end.compacted.push(before.history());
+            front_end.compacted.push(compacted.before.history());
         }
         if let Some(port) = &mut front_end.zookeeper {
             port.notices.push(notice);

@@ -23,6 +23,7 @@ pub(super) struct Counter(u64);
 impl StateMachine for Counter {
     type Command = u64;
     type Output = ();
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, amount: &u64) {
         self.0 += amount;

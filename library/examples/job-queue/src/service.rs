@@ -79,7 +79,7 @@ async fn propose_once(
 async fn claim(member: Queues, Path(seconds): Path<u32>) -> Response {
     let deadline = Instant::now() + Duration::from_secs(30);
     // Subscribe first, so that a job that arrives after a failed claim wakes this request.
-    let ((), mut updates) = member.subscribe::<(), ()>(|_| ()).await.map_err(unavailable)?;
+    let ((), mut updates) = member.subscribe(|_| ()).await.map_err(unavailable)?;
     loop {
         let claimed = member.propose(Command::Claim { seconds }).await;
         if claimed != Ok(None) || timeout_at(deadline, updates.next()).await.is_err() {

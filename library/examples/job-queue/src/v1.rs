@@ -32,6 +32,7 @@ impl StateMachine for Queue {
     type Command = Command;
     /// The id and content of the job that was enqueued, claimed or acknowledged, if any.
     type Output = Option<(u64, Job)>;
+    type Event = ();
     const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED;
 
     fn apply(&mut self, context: &mut Context, command: &Command) -> Self::Output {

@@ -45,6 +45,7 @@ impl StateMachine for Queue {
     type Command = Command;
     /// The id and content of the job that was enqueued, claimed or acknowledged, if any.
     type Output = Option<(u64, Job)>;
+    type Event = ();
     const FEATURE_LEVEL: u8 = 2;
     const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED;
 

@@ -39,6 +39,7 @@ use crate::checkpoint::segments::{Segment, kept_segments};
 use crate::data_dir::{
     INCOMING_FILE, MANIFEST_SUFFIX, RESERVE_FILE, SEGMENT_SUFFIX, TEMPORARY_SEGMENT,
 };
+use crate::database;
 use crate::machine::{FileId, StateMachine, View};
 use crate::state::State;
 
@@ -298,7 +299,7 @@ impl<D: Disk> CheckpointWorker<D> {
         withholds_damaged: bool,
     ) -> Result<CheckpointDone, CheckpointFault> {
         let first_id = self.next_file_id;
-        state.database.sync(&mut state.machine)?;
+        database::sync(&mut state.machine)?;
         let mut files =
             if M::HAS_DATABASE { Vec::new() } else { self.save_files(&mut state.machine)? };
         for file in &mut files {

@@ -54,6 +54,17 @@ pub enum DatabaseError {
         /// The database's last entry at the member's newest checkpoint.
         checkpoint: Index,
     },
+    /// The hash of the database's data differs from the hash in its newest receipt.
+    #[error(
+        "the database does not have the data that it had after entry {index}: rows were lost, or \
+         changed outside a command. If a snapshot or a backup was being loaded, the fault may be \
+         in its source. Replace the member, with an empty data directory and database. If the \
+         program now computes its state hash in another way, raise FEATURE_LEVEL"
+    )]
+    Altered {
+        /// The database's last entry, according to its receipts.
+        index: Index,
+    },
 }
 
 /// Returns a function that converts the error of a state machine's method.

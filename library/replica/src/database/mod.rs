@@ -1,4 +1,4 @@
-//! The bookkeeping for a state machine [with a database](StateMachine::HAS_DATABASE).
+//! The bookkeeping for a state machine [with a database](crate::Database).
 //!
 //! ```text
 //! log    ───────────┬───────────────────┬───────────────────┐
@@ -17,12 +17,13 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use tenure_raft::{Entry, Index};
+use tenure_raft::{Entry, EntryId, Index};
 
 pub use self::error::DatabaseError;
 pub(crate) use self::error::failed;
-use crate::machine::receipt::{ReceiptBody, Stamp};
-use crate::machine::{Receipt, StateMachine};
+use crate::machine::receipt::{Details, ReceiptBody, Stamp};
+use crate::machine::{Batch, DatabaseMethods, Receipt, StateMachine, Transaction, View};
+use crate::membership::cluster_state::ClusterState;
 
 /// The size of the sessions' outputs at which a transaction ends, because they share one receipt.
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
@@ -31,9 +32,11 @@ pub(crate) const IMPORT_INDEX: Index = Index(1);
 
 /// The replica's knowledge of a state machine's database. It keeps its default for other machines.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Database {
+pub(crate) struct Ledger {
     /// The database's content, including the open transaction.
     pub(crate) stamp: Stamp,
+    /// The details of that content; `None` if it is empty, or was written by version 0.1.
+    pub(crate) details: Option<Details>,
     /// The database's content at the checkpoint that was last loaded.
     pub(crate) checkpointed: Stamp,
     /// The snapshot that may overwrite the database, according to the newest receipt.
@@ -44,21 +47,36 @@ pub(crate) struct Database {
     oldest_needed: Option<u64>,
     /// The outputs of the stored entries that have not been replayed yet.
     recovered: BTreeMap<Index, Bytes>,
-    transaction: Option<Transaction>,
-}
-
-#[derive(Clone, Default, Debug)]
-struct Transaction {
+    /// The outputs for the receipt of the open transaction.
     outputs: Vec<(Index, Bytes)>,
     output_bytes: usize,
 }
 
-impl Database {
+/// Returns the methods of a machine that has a database.
+fn methods<M: StateMachine>() -> DatabaseMethods<M> {
+    M::DATABASE.expect("the machine has a database")
+}
+
+/// Makes all applied entries durable in the machine's database, if it has one.
+pub(crate) fn sync<M: StateMachine>(machine: &mut M) -> Result<(), DatabaseError> {
+    M::DATABASE.map_or(Ok(()), |methods| (methods.sync)(machine).map_err(failed("sync")))
+}
+
+/// Opens a [view](crate::Database::view) of a machine that has a database.
+pub(crate) fn open_view<M: StateMachine>(machine: &M) -> io::Result<View> {
+    (methods::<M>().view)(machine)
+}
+
+impl Ledger {
     /// Reads the receipts, and refuses a database that has data without them.
     pub(crate) fn open<M: StateMachine>(&mut self, machine: &M) -> Result<(), DatabaseError> {
+        if !M::HAS_DATABASE {
+            return Ok(());
+        }
         self.read_receipts(machine)?;
-        let is_new = M::HAS_DATABASE && self.last_number == 0;
-        if is_new && !machine.is_empty().map_err(failed("is_empty"))? {
+        if self.last_number == 0
+            && !(methods::<M>().is_empty)(machine).map_err(failed("is_empty"))?
+        {
             let checkpoint = self.checkpointed.index;
             return Err(match checkpoint {
                 Index(0) => DatabaseError::NotImported,
@@ -70,19 +88,15 @@ impl Database {
 
     fn read_receipts<M: StateMachine>(&mut self, machine: &M) -> Result<(), DatabaseError> {
         let broken = |why| failed("receipts")(io::Error::other(why));
-        let stored = match machine.receipts() {
-            stored if M::HAS_DATABASE => stored.map_err(failed("receipts"))?,
-            Err(_) => return Ok(()),
-            // Each restart would apply the log to the database again.
-            Ok(_) => return Err(broken("the method is implemented, but `HAS_DATABASE` is false")),
-        };
+        let stored = (methods::<M>().receipts)(machine).map_err(failed("receipts"))?;
         let decoded: Option<Vec<_>> = stored.iter().map(|it| ReceiptBody::decode(it)).collect();
         let mut receipts = decoded.ok_or_else(|| broken("a receipt is damaged"))?;
         receipts.sort_unstable_by_key(|receipt| receipt.number);
-        *self = Database { checkpointed: self.checkpointed, ..Database::default() };
-        for ReceiptBody { number, stamp, replacement, outputs } in receipts {
+        *self = Ledger { checkpointed: self.checkpointed, ..Ledger::default() };
+        for ReceiptBody { number, stamp, replacement, details, outputs } in receipts {
             self.last_number = number;
             self.stamp = stamp;
+            self.details = details;
             self.replacement = replacement;
             if stamp.index > self.checkpointed.index && !outputs.is_empty() {
                 self.oldest_needed.get_or_insert(number);
@@ -112,11 +126,23 @@ impl Database {
         }
     }
 
+    /// Checks that the database has the data that its newest receipt was written with.
+    pub(crate) fn verify_data<M: StateMachine>(&self, machine: &M) -> Result<(), DatabaseError> {
+        // Another release may compute its hash in another way.
+        let details = self.details.filter(|it| it.release == M::FEATURE_LEVEL);
+        match details.and_then(|it| it.state_hash).zip(machine.state_hash()) {
+            Some((stored, found)) if stored != found => {
+                Err(DatabaseError::Altered { index: self.stamp.index })
+            }
+            _ => Ok(()),
+        }
+    }
+
     // ---- New clusters ---------------------------------------------------------------------------
 
     /// Refuses a database that has data or receipts.
     pub(crate) fn check_unused(machine: &impl StateMachine) -> Result<(), DatabaseError> {
-        let mut database = Database::default();
+        let mut database = Ledger::default();
         database.open(machine)?;
         if database.last_number == 0 { Ok(()) } else { Err(DatabaseError::InUse) }
     }
@@ -128,35 +154,81 @@ impl Database {
         machine: &mut M,
         id: u64,
     ) -> Result<(), DatabaseError> {
+        if !M::HAS_DATABASE {
+            return Ok(());
+        }
         self.read_receipts(machine)?;
         if self.stamp.index > IMPORT_INDEX {
             return Err(DatabaseError::InUse);
         }
-        if M::HAS_DATABASE {
-            self.begin(machine)?;
-            self.stamp = Stamp { index: IMPORT_INDEX, hash: id };
-        }
-        Ok(())
+        self.write(machine, |ledger, _| {
+            ledger.stamp = Stamp { index: IMPORT_INDEX, hash: id };
+            ledger.details = Some(Details::default());
+            Ok(())
+        })
     }
 
     // ---- Transactions ---------------------------------------------------------------------------
 
-    /// Begins a transaction, unless one is open.
-    pub(crate) fn begin(&mut self, machine: &mut impl StateMachine) -> Result<(), DatabaseError> {
-        if self.transaction.is_none() {
-            machine.begin().map_err(failed("begin"))?;
-            self.transaction = Some(Transaction::default());
-            self.replacement = None;
-        }
-        Ok(())
+    /// Runs `change` in a transaction, and commits that with a receipt. After an error, neither
+    /// this value nor the machine may be used again.
+    pub(crate) fn write<M: StateMachine, E: From<DatabaseError> + ToString>(
+        &mut self,
+        machine: &mut M,
+        change: impl FnOnce(&mut Ledger, &mut dyn Transaction<M>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.replacement = None;
+        let mut applied = None;
+        let batch = Batch::new(|transaction| {
+            let receipt =
+                change(self, transaction).and_then(|()| Ok(self.next_receipt(transaction)?));
+            let result = receipt.as_ref().cloned().map_err(|it| io::Error::other(it.to_string()));
+            applied = Some(receipt.map(drop));
+            result
+        });
+        let written = (methods::<M>().write)(machine, batch);
+        // The batch's own error is the cause, and counts even if the database has ignored it.
+        let applied = applied.transpose()?;
+        let is_complete = || applied.ok_or(io::Error::other("the batch was not applied"));
+        Ok(written.and_then(|()| is_complete()).map_err(failed("write"))?)
     }
 
-    /// Adds a session's output to the receipt of the open transaction, if there is one.
-    pub(crate) fn store_output(&mut self, index: Index, output: &Bytes) {
-        if let Some(transaction) = &mut self.transaction {
-            transaction.output_bytes += output.len();
-            transaction.outputs.push((index, output.clone()));
+    fn next_receipt<M: StateMachine>(
+        &mut self,
+        transaction: &dyn Transaction<M>,
+    ) -> Result<Receipt, DatabaseError> {
+        let state_hash = transaction.state_hash().map_err(failed("state_hash"))?;
+        self.details =
+            self.details.map(|it| Details { release: M::FEATURE_LEVEL, state_hash, ..it });
+        self.last_number += 1;
+        let Ledger { last_number: number, stamp, replacement, details, .. } = *self;
+        let outputs = std::mem::take(&mut self.outputs);
+        self.output_bytes = 0;
+        if !outputs.is_empty() {
+            self.oldest_needed.get_or_insert(number);
         }
+        let body = ReceiptBody { number, stamp, replacement, details, outputs };
+        Ok(Receipt::new(number, body.encode(), self.oldest_needed.unwrap_or(number)))
+    }
+
+    /// Records that the open transaction has applied `entry`.
+    pub(crate) fn on_written(&mut self, entry: &Entry, cluster: &ClusterState) {
+        let EntryId { term, .. } = entry.id;
+        let feature_level = cluster.machine_level();
+        self.stamp = Stamp::after(entry, cluster.log_hash());
+        self.details =
+            Some(Details { term, time: entry.time, feature_level, ..Details::default() });
+    }
+
+    /// Whether the database contains the entry at `index` already.
+    pub(crate) fn contains(&self, index: Index) -> bool {
+        self.stamp.index >= index
+    }
+
+    /// Adds a session's output to the receipt of the open transaction.
+    pub(crate) fn store_output(&mut self, index: Index, output: &Bytes) {
+        self.output_bytes += output.len();
+        self.outputs.push((index, output.clone()));
     }
 
     /// Returns the output of an entry that the database contained at the start.
@@ -166,28 +238,7 @@ impl Database {
 
     /// Whether the open transaction should take no further entries.
     pub(crate) fn is_receipt_full(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|it| it.output_bytes >= MAX_OUTPUT_BYTES)
-    }
-
-    /// Commits the open transaction, if there is one.
-    pub(crate) fn commit(&mut self, machine: &mut impl StateMachine) -> Result<(), DatabaseError> {
-        let Some(Transaction { outputs, .. }) = self.transaction.take() else { return Ok(()) };
-        self.last_number += 1;
-        let number = self.last_number;
-        if !outputs.is_empty() {
-            self.oldest_needed.get_or_insert(number);
-        }
-        let body =
-            ReceiptBody { number, stamp: self.stamp, replacement: self.replacement, outputs };
-        let oldest_needed = self.oldest_needed.unwrap_or(number);
-        let receipt = Receipt { number, bytes: body.encode(), oldest_needed };
-        machine.commit(&receipt).map_err(failed("commit"))
-    }
-
-    /// Makes all applied entries durable in the database.
-    pub(crate) fn sync<M: StateMachine>(&mut self, machine: &mut M) -> Result<(), DatabaseError> {
-        self.commit(machine)?;
-        if M::HAS_DATABASE { machine.sync().map_err(failed("sync")) } else { Ok(()) }
+        self.output_bytes >= MAX_OUTPUT_BYTES
     }
 
     /// Lets the next transaction delete the receipts, because no replay will need their outputs.
@@ -204,9 +255,10 @@ impl Database {
         machine: &mut impl StateMachine,
         stamp: Stamp,
     ) -> Result<(), DatabaseError> {
-        self.begin(machine)?;
-        self.replacement = Some(stamp);
-        self.commit(machine)
+        self.write(machine, |ledger, _| {
+            ledger.replacement = Some(stamp);
+            Ok(())
+        })
     }
 
     /// Whether the copy in the newest checkpoint must still be loaded.
@@ -227,6 +279,7 @@ impl Database {
                 self.checkpointed.index, self.stamp.index
             ))));
         }
-        self.sync(machine)
+        self.verify_data(machine)?;
+        sync(machine)
     }
 }

@@ -6,8 +6,19 @@ use std::sync::Arc;
 
 use tenure_raft::{ClusterTime, Index, NodeId, Term};
 
-/// Information about the entry that is being applied, and the means to emit notifications.
-pub struct Context<'a> {
+/// Information about the entry that is being applied, and the means to emit events of the type `E`.
+///
+/// A unit test can create one:
+///
+/// ```
+/// # use tenure_replica::Context;
+/// let mut context = Context::default();
+/// context.time.0 = 5_000_000;
+/// context.notify("expired");
+/// assert_eq!(context.take_events(), ["expired"]);
+/// ```
+#[derive(Debug)]
+pub struct Context<E = ()> {
     /// The log index of the entry. The same on all members.
     pub index: Index,
     /// The term of the leader that appended the entry. The first entry of a term has no command.
@@ -25,20 +36,43 @@ pub struct Context<'a> {
     /// Whether this member may have applied the entry before its restart. The flag differs between
     /// members, so it must not affect the state.
     pub is_replay: bool,
-    pub(crate) effects: &'a mut Effects,
+    pub(crate) events: Vec<E>,
+    pub(crate) garbage: Vec<Garbage>,
 }
 
-impl Context<'_> {
+/// The context of an awaited entry with index 1, in term 1, at time 0 and feature level 1.
+impl<E> Default for Context<E> {
+    fn default() -> Self {
+        Context {
+            index: Index(1),
+            term: Term(1),
+            time: ClusterTime(0),
+            feature_level: 1,
+            is_awaited: true,
+            is_replay: false,
+            events: Vec::new(),
+            garbage: Vec::new(),
+        }
+    }
+}
+
+impl<E> Context<E> {
     /// Passes an event to this member's subscribers, before the proposer gets its response. Every
     /// member applies the entry and makes this call, so the event reaches the subscribers of all
     /// members.
-    pub fn notify(&mut self, event: impl Any + Send + Sync) {
-        self.effects.notices.push(Notice::new(self.index, event));
+    pub fn notify(&mut self, event: E) {
+        self.events.push(event);
+    }
+
+    /// Removes and returns the events that were passed to [`notify`](Self::notify) for this entry.
+    /// No subscriber gets them.
+    pub fn take_events(&mut self) -> Vec<E> {
+        std::mem::take(&mut self.events)
     }
 
     /// Drops a value on a background thread. Use it for values that are slow to free.
     pub fn drop_in_background(&mut self, value: impl Send + 'static) {
-        self.effects.garbage.push(Garbage::new(value));
+        self.garbage.push(Garbage::new(value));
     }
 }
 
@@ -61,6 +95,15 @@ pub enum ClusterEvent<'a> {
 pub(crate) struct Effects {
     pub(crate) notices: Vec<Notice>,
     pub(crate) garbage: Vec<Garbage>,
+}
+
+impl Effects {
+    /// Moves the side effects out of `context`.
+    pub(crate) fn collect<E: Any + Send + Sync>(&mut self, context: &mut Context<E>) {
+        let index = context.index;
+        self.notices.extend(context.events.drain(..).map(|event| Notice::new(index, event)));
+        self.garbage.append(&mut context.garbage);
+    }
 }
 
 /// An event that the state machine has emitted with [`Context::notify`], with the index of its

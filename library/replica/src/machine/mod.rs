@@ -23,6 +23,8 @@ pub use self::receipt::Receipt;
 pub use self::schema::Shape;
 pub use self::sessions::{SessionId, Sessions};
 pub use self::snapshot::{SnapshotReader, SnapshotWriter, View};
-pub use self::state_machine::{Digest, StateMachine};
+pub use self::state_machine::{
+    Batch, Database, DatabaseMethods, Digest, StateMachine, Transaction,
+};
 #[cfg(feature = "serde")]
 pub use self::with_serde::{load_state, load_with_serde, save_state, save_with_serde};

@@ -4,17 +4,20 @@
 //! receipt = version:1 number:8 stamp replacement:stamp output… checksum:4
 //! stamp   = index:8 hash:8                   numbers are little endian
 //! output  = index:8 length:8 bytes
+//! details = term:8 time:8 feature_level:1 release:1 [state_hash:8]
 //! ```
+//!
+//! The details are stored as the output of index 0, which version 0.1 reads and ignores.
 
 use bytes::{Buf, BufMut, Bytes};
-use tenure_raft::{Entry, Index};
+use tenure_raft::{ClusterTime, Entry, Index, Term};
 
 const VERSION: u8 = 1;
 
-/// The record that a [database](crate::StateMachine::HAS_DATABASE) stores with each transaction.
+/// The record that a [database](crate::Database) stores with each transaction.
 /// It identifies the cluster and the applied entries, and holds the outputs of client sessions.
 ///
-/// In SQL, [`commit`](crate::StateMachine::commit) does this:
+/// In SQL, [`write`](crate::Database::write) ends like this:
 ///
 /// ```sql
 /// INSERT INTO receipts VALUES (:number, :bytes);
@@ -28,10 +31,53 @@ const VERSION: u8 = 1;
 pub struct Receipt {
     /// The receipt's key, which is above that of all stored receipts, and fits in an `i64`.
     pub number: u64,
-    /// The receipt's opaque value: 45 bytes, plus the outputs of commands that have a session.
+    /// The receipt's opaque value: about 90 bytes, plus the outputs of commands that have a
+    /// session.
     pub bytes: Vec<u8>,
     /// The number of the oldest receipt that must be kept; at most `number`.
     pub oldest_needed: u64,
+}
+
+impl Receipt {
+    /// Creates a receipt for testing a database.
+    pub fn new(number: u64, bytes: Vec<u8>, oldest_needed: u64) -> Receipt {
+        Receipt { number, bytes, oldest_needed }
+    }
+}
+
+/// The facts with which a database can be verified, and can begin a new cluster without its log.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Details {
+    /// The term of the database's last entry.
+    pub(crate) term: Term,
+    /// The cluster time of that entry.
+    pub(crate) time: ClusterTime,
+    /// The cluster's feature level after that entry; 0 if the data was only imported.
+    pub(crate) feature_level: u8,
+    /// The feature level of the release that has computed `state_hash`.
+    pub(crate) release: u8,
+    pub(crate) state_hash: Option<u64>,
+}
+
+impl Details {
+    fn encode(self) -> Bytes {
+        let mut out = Vec::new();
+        out.put_u64_le(self.term.0);
+        out.put_u64_le(self.time.0);
+        out.extend([self.feature_level, self.release]);
+        out.extend(self.state_hash.into_iter().flat_map(u64::to_le_bytes));
+        out.into()
+    }
+
+    fn decode(mut input: &[u8]) -> Option<Details> {
+        Some(Details {
+            term: Term(input.try_get_u64_le().ok()?),
+            time: ClusterTime(input.try_get_u64_le().ok()?),
+            feature_level: input.try_get_u8().ok()?,
+            release: input.try_get_u8().ok()?,
+            state_hash: input.try_get_u64_le().ok(),
+        })
+    }
 }
 
 /// The identity of a database's content: its last entry, and the hash of the log up to that entry.
@@ -57,6 +103,8 @@ pub(crate) struct ReceiptBody {
     pub(crate) stamp: Stamp,
     /// The stamp of a received snapshot that may overwrite this database.
     pub(crate) replacement: Option<Stamp>,
+    /// `None` in a receipt of version 0.1.
+    pub(crate) details: Option<Details>,
     /// The outputs that the transaction has stored in sessions, with the indexes of their entries.
     pub(crate) outputs: Vec<(Index, Bytes)>,
 }
@@ -69,7 +117,8 @@ impl ReceiptBody {
             out.put_u64_le(stamp.index.0);
             out.put_u64_le(stamp.hash);
         }
-        for (index, output) in &self.outputs {
+        let details = self.details.map(|details| (Index(0), details.encode()));
+        for (index, output) in details.iter().chain(&self.outputs) {
             out.put_u64_le(index.0);
             out.put_u64_le(output.len() as u64);
             out.put_slice(output);
@@ -94,7 +143,11 @@ impl ReceiptBody {
             let length = usize::try_from(input.try_get_u64_le().ok()?).ok()?;
             outputs.push((index, Bytes::copy_from_slice(input.split_off(..length)?)));
         }
-        Some(ReceiptBody { number, stamp, replacement, outputs })
+        let details = match outputs.first() {
+            Some((Index(0), _)) => Some(Details::decode(&outputs.remove(0).1)?),
+            _ => None,
+        };
+        Some(ReceiptBody { number, stamp, replacement, details, outputs })
     }
 }
 
@@ -110,7 +163,8 @@ mod tests {
     fn a_receipt_is_decoded_whole_or_not_at_all() {
         let stamp = Stamp { index: Index(7), hash: 8 };
         let outputs = vec![(Index(6), Bytes::new()), (Index(7), "output".into())];
-        let body = ReceiptBody { number: 3, stamp, replacement: Some(stamp), outputs };
+        let details = Some(Details { term: Term(2), state_hash: Some(9), ..Details::default() });
+        let body = ReceiptBody { number: 3, stamp, replacement: Some(stamp), details, outputs };
         let bytes = body.encode();
         assert_eq!(ReceiptBody::decode(&bytes), Some(body));
         for at in 0..bytes.len() {

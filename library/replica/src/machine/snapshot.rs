@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use super::schema::Shape;
 
 /// A function that writes a snapshot from a database's read transaction: see
-/// [`StateMachine::view`](crate::StateMachine::view).
+/// [`Database::view`](crate::Database::view).
 pub type View = Box<dyn FnOnce(&mut SnapshotWriter<'_>) -> io::Result<()> + Send>;
 
 /// The writer that [`StateMachine::save`](crate::StateMachine::save) writes a snapshot to. In a

@@ -1,26 +1,28 @@
 //! The trait that an application implements. Only Tenure's own server implements its hidden items,
 //! which may change in any release.
 
+mod database;
+
 use std::io;
 
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, Term};
 
+pub use self::database::{Batch, Database, DatabaseMethods, Transaction};
 use super::codec::Codec;
 use super::context::{ClusterEvent, Context};
 use super::files::SnapshotFiles;
-use super::receipt::Receipt;
 use super::schema::Shape;
 use super::sessions::Sessions;
-use super::snapshot::{SnapshotReader, SnapshotWriter, View};
+use super::snapshot::{SnapshotReader, SnapshotWriter};
 
 /// A deterministic state machine. Every member applies the same commands in the same order, so all
 /// have the same state.
 ///
 /// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and
 /// [`load`](Self::load). The macro `serde_snapshots!` generates the last two. The defaults of the
-/// other methods suit a small state in memory. For a state on disk, see
-/// [`HAS_DATABASE`](Self::HAS_DATABASE).
+/// other methods suit a small state in memory. For a state on disk, implement
+/// [`Database`](crate::Database) instead.
 ///
 /// The methods may block, but not through tokio: they are called within a runtime, where `block_on`
 /// and `blocking_send` panic.
@@ -31,6 +33,9 @@ pub trait StateMachine: Send + Sized + 'static {
     /// The result of a command, which is returned only to the proposer. A
     /// [session](Self::SESSIONS) also stores the output of its last command.
     type Output: Send;
+    /// The type of the events that `apply` passes to [`Context::notify`], or `()` if there are
+    /// none.
+    type Event: Send + Sync + 'static;
 
     /// The highest feature level that this release implements, from 1. Raise it in every release
     /// that changes the commands, the state or the behaviour of `apply`.
@@ -66,7 +71,11 @@ pub trait StateMachine: Send + Sized + 'static {
     /// term, time and feature level in `context`: not on a clock, random numbers, the iteration
     /// order of a hash table or the environment. To reject a command, return an error as its
     /// output. A panic stops the member; the log is kept, so a corrected program continues from it.
-    fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> Self::Output;
+    fn apply(
+        &mut self,
+        context: &mut Context<Self::Event>,
+        command: &Self::Command,
+    ) -> Self::Output;
 
     /// Writes a snapshot of the whole state (paper §7). The method runs on a background thread.
     /// Raft continues meanwhile, but commands and reads wait, unless the machine implements
@@ -79,9 +88,6 @@ pub trait StateMachine: Send + Sized + 'static {
 
     /// Replaces the whole state with a snapshot that [`save`](Self::save) wrote, possibly on
     /// another member. The method must read `input` to its end.
-    ///
-    /// [A database](Self::HAS_DATABASE) must replace its receipts too: in the same transaction as
-    /// its data, or after the data is durable. A load that a crash interrupts is then repeated.
     ///
     /// # Errors
     ///
@@ -106,7 +112,13 @@ pub trait StateMachine: Send + Sized + 'static {
     ///
     /// The method is called once for each level from 2 on, even in a new cluster, at the same entry
     /// on all members. It must be deterministic like [`apply`](Self::apply).
-    fn on_upgrade(&mut self, context: &mut Context<'_>) {}
+    ///
+    /// # Errors
+    ///
+    /// An error stops the member. The log is kept, so the next start repeats the migration.
+    fn on_upgrade(&mut self, context: &mut Context<Self::Event>) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Returns an independent copy of the state machine, or `None` if copying is not cheap.
     ///
@@ -156,8 +168,7 @@ pub trait StateMachine: Send + Sized + 'static {
     /// The default is the name of the type, without its module and parameters. Override it before
     /// you rename the type.
     fn name() -> String {
-        let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
-        path.rsplit("::").next().unwrap_or(path).to_owned()
+        short_type_name::<Self>()
     }
 
     /// The schema that `load` can decode, if known. `serde_snapshots!` implements it.
@@ -180,69 +191,24 @@ pub trait StateMachine: Send + Sized + 'static {
     ///
     /// If a read fails, the method must return the error and leave the state unchanged. Apply then
     /// pauses while Raft continues, until a retry succeeds or the leader has sent a snapshot that
-    /// covers the command. With [a database](Self::HAS_DATABASE), an error stops the member.
+    /// covers the command.
     fn try_apply(
         &mut self,
-        context: &mut Context<'_>,
+        context: &mut Context<Self::Event>,
         command: &Self::Command,
     ) -> io::Result<Self::Output> {
         Ok(self.apply(context, command))
     }
 
-    // ---- A database -----------------------------------------------------------------------------
+    // ---- Unstable: databases --------------------------------------------------------------------
 
-    /// Whether the state is in a transactional database on this member's disk, such as SQLite or
-    /// redb. A later release cannot change this.
-    ///
-    /// The database then serves as the member's checkpoint, and is copied only for a follower or a
-    /// backup. The machine must implement [`begin`](Self::begin), [`commit`](Self::commit),
-    /// [`receipts`](Self::receipts), [`is_empty`](Self::is_empty), [`sync`](Self::sync) and
-    /// [`view`](Self::view). Its commands are applied on a background thread, with
-    /// [`try_apply`](Self::try_apply).
-    ///
-    /// An error from these methods stops the member, which drops the machine without a commit.
-    const HAS_DATABASE: bool = false;
+    /// The methods of a machine that implements [`Database`](crate::Database).
+    #[doc(hidden)]
+    const DATABASE: Option<DatabaseMethods<Self>> = None;
 
-    /// Begins the transaction for a batch of entries. Commands and [upgrades](Self::on_upgrade) are
-    /// applied only within a transaction. [`state_hash`](Self::state_hash) may be called within one
-    /// too, and must then see its changes; all other methods and reads wait for the commit.
-    fn begin(&mut self) -> io::Result<()> {
-        Err(missing("begin"))
-    }
-
-    /// Stores `receipt`, deletes the receipts that it makes obsolete, and commits the transaction.
-    ///
-    /// The commit must be atomic, but need not be durable: a crash may undo the latest transactions
-    /// since [`sync`](Self::sync), whose entries are then applied again.
-    fn commit(&mut self, receipt: &Receipt) -> io::Result<()> {
-        Err(missing("commit"))
-    }
-
-    /// Returns the [`bytes`](Receipt::bytes) of all stored receipts, in any order.
-    fn receipts(&self) -> io::Result<Vec<Vec<u8>>> {
-        Err(missing("receipts"))
-    }
-
-    /// Whether the database has only the content of a newly created one. The method is called if
-    /// there are no receipts, because data that was not imported would never reach other members.
-    fn is_empty(&self) -> io::Result<bool> {
-        Err(missing("is_empty"))
-    }
-
-    /// Makes all committed transactions, and the last [`load`](Self::load), durable. The member
-    /// then deletes their entries from its log. Commands and reads wait meanwhile.
-    fn sync(&mut self) -> io::Result<()> {
-        Err(missing("sync"))
-    }
-
-    /// Opens a read transaction, and returns a function that writes everything that the transaction
-    /// sees, including the receipts, in the format of [`save`](Self::save).
-    ///
-    /// This method must be quick. The function runs on another thread while further commands are
-    /// applied, or is dropped without a call. If the function fails, the copy is retried later.
-    fn view(&self) -> io::Result<View> {
-        Err(missing("view"))
-    }
+    /// Whether the machine implements [`Database`](crate::Database).
+    #[doc(hidden)]
+    const HAS_DATABASE: bool = Self::DATABASE.is_some();
 
     // ---- Unstable: incremental snapshots --------------------------------------------------------
 
@@ -420,7 +386,7 @@ pub trait StateMachine: Send + Sized + 'static {
     /// Applies an entry that has no command for the state machine. The method must be
     /// deterministic.
     #[doc(hidden)]
-    fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {}
+    fn advance(&mut self, context: &mut Context<Self::Event>, event: ClusterEvent<'_>) {}
 
     /// Called when this member is forced to become the only member of its cluster, in `term`.
     /// Writes that the other members had acknowledged may be lost.
@@ -455,9 +421,10 @@ pub trait StateMachine: Send + Sized + 'static {
     }
 }
 
-fn missing(method: &str) -> io::Error {
-    let why = format!("a state machine with a database must implement `{method}`");
-    io::Error::new(io::ErrorKind::Unsupported, why)
+/// Returns the name of a type, without its module and parameters.
+fn short_type_name<T>() -> String {
+    let path = std::any::type_name::<T>().split('<').next().unwrap_or_default();
+    path.rsplit("::").next().unwrap_or(path).to_owned()
 }
 
 /// The hashes of a state that was imported from etcd in a migration. The members compare their

@@ -112,6 +112,20 @@ impl ClusterState {
         Some(&*self.schema.state).filter(|shape| self.level < M::FEATURE_LEVEL && shape.is_known())
     }
 
+    /// The cluster's feature level as the state machine sees it, which is at least 1.
+    pub(crate) fn machine_level(&self) -> u8 {
+        self.level.max(1)
+    }
+
+    /// Whether this release may hash a state in another way than releases at the cluster's feature
+    /// level, for example because it has fields that they lack.
+    pub(crate) fn may_hash_differently<M: StateMachine>(&self) -> bool {
+        self.machine_level() < M::FEATURE_LEVEL
+            && (M::HAS_DATABASE
+                || self.older_state::<M>().is_some()
+                || self.level == 0 && M::state_shape().is_known())
+    }
+
     /// Returns the cluster state for a new cluster that is restored from a backup. Only the feature
     /// level and the schema are kept.
     pub(crate) fn for_new_cluster(self) -> ClusterState {

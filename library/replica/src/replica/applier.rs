@@ -17,7 +17,9 @@ use self::pause::Pause;
 pub(super) use self::pause::Remedy;
 use super::shared::Shared;
 use crate::Options;
-use crate::apply::{self, ApplyJob, Committed, Decoded, NotUnderstood, Outcome, removed_between};
+use crate::apply::{
+    self, ApplyError, ApplyJob, Committed, Decoded, NotUnderstood, Outcome, removed_between,
+};
 use crate::job::Job;
 use crate::machine::{Effects, StateMachine};
 use crate::membership::cluster_state::ClusterCommand;
@@ -173,14 +175,15 @@ impl Applier {
         slot: &mut Slot<M>,
         entry: FastEntry<M::Command>,
         effects: &mut Effects,
-    ) -> Outcome<M::Output> {
-        let committed = self.entries.pop_front().expect("it is the first");
+    ) -> Result<Outcome<M::Output>, ApplyError> {
+        let committed = self.entries.front().expect("it is the first");
         assert_eq!(committed.entry.id.index, entry.index, "the decoded entry is the first");
         let state = slot.state_mut().expect("it has the machine");
         let outcome =
-            state.apply(&committed, entry.decoded, shared.options.compare_entries, effects);
+            state.apply(committed, entry.decoded, shared.options.compare_entries, effects)?;
+        self.entries.pop_front();
         pass_on(shared, effects);
-        outcome
+        Ok(outcome)
     }
 
     // ---- Slow entries ---------------------------------------------------------------------------

@@ -4,7 +4,7 @@ use super::Replica;
 use crate::apply::NotUnderstood;
 use crate::identity::IdentityFault;
 use crate::machine::StateMachine;
-use crate::{DatabaseError, Incompatible, OptionNames};
+use crate::{ApplyError, Incompatible, OptionNames};
 
 /// The reason why a member must stop although its own files are intact.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -20,8 +20,8 @@ pub enum Halt {
     Diverged,
     /// The members' states differ, and no quorum agrees on one of them.
     Disagreement,
-    /// A transaction of the state machine's database has failed.
-    Database(DatabaseError),
+    /// An upgrade of the state machine, or a transaction of its database, has failed.
+    Apply(ApplyError),
 }
 
 impl Halt {
@@ -32,7 +32,7 @@ impl Halt {
             Self::Identity(fault) => fault.message(names),
             Self::NotUnderstood(error) => error.to_string(),
             Self::Incompatible(error) => error.to_string(),
-            Self::Database(error) => error.to_string(),
+            Self::Apply(error) => error.to_string(),
             Self::Diverged => {
                 "the state of this member differs from the one that a quorum agrees on: its memory \
                  may be damaged, it was restored from another snapshot, or the state machine is \

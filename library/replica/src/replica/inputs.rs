@@ -427,10 +427,12 @@ impl<M: StateMachine> Replica<M> {
     pub fn on_apply_done(&mut self, now: Time, done: ApplyDone<M>) {
         self.shared.observe(now);
         let ApplyDone { state, outcomes, effects, remaining, error } = done;
-        if let Some(ApplyError::Database(error)) = error {
-            // No read may see the rest of a failed transaction.
+        if let Some(error) = &error
+            && (M::HAS_DATABASE || matches!(error, ApplyError::Upgrade { .. }))
+        {
+            // No read may see the rest of a failed transaction or upgrade.
             self.shared.push(Job::Discard(Garbage::new(state)));
-            self.halt = Some(Halt::Database(error));
+            self.halt = Some(Halt::Apply(error.clone()));
             return;
         }
         self.replace_state(*state);
@@ -445,7 +447,7 @@ impl<M: StateMachine> Replica<M> {
         match error {
             Some(ApplyError::NotUnderstood(error)) => self.halt = Some(Halt::NotUnderstood(error)),
             Some(ApplyError::Unreadable { .. }) => self.pause_apply(),
-            Some(ApplyError::Database(_)) | None => {}
+            Some(ApplyError::Database(_) | ApplyError::Upgrade { .. }) | None => {}
         }
     }
 

@@ -2,7 +2,7 @@
 
 use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Status, Time};
 
-use super::Replica;
+use super::{Halt, Replica};
 use crate::health::report::LatencyReport;
 use crate::identity::{Hello, HistoryId, Incarnation, LogDigest};
 use crate::machine::StateMachine;
@@ -158,7 +158,8 @@ impl<M: StateMachine> Replica<M> {
     /// Until the member [has caught up](Self::has_caught_up), the state may be older than it was
     /// before a restart.
     pub fn machine(&self) -> Option<&M> {
-        self.slot.machine()
+        // A failed upgrade may have left half of its changes.
+        self.slot.machine().filter(|_| !matches!(self.halt, Some(Halt::Apply(_))))
     }
 
     /// The last entry that [`machine`](Self::machine) reflects. After a start, a database may be

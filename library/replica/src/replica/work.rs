@@ -169,14 +169,20 @@ impl<M: StateMachine> Replica<M> {
             {
                 break;
             }
-            last_applied = Some(entry.index);
+            let index = entry.index;
             let outcome = self.applier.apply_fast_entry(
                 &mut self.shared,
                 &mut self.slot,
                 entry,
                 &mut effects,
             );
-            self.on_applied(outcome);
+            match outcome {
+                Ok(outcome) => {
+                    last_applied = Some(index);
+                    self.on_applied(outcome);
+                }
+                Err(error) => self.halt = Some(Halt::Apply(error)),
+            }
         }
         if let Some(index) = last_applied {
             self.shared.node.on_applied(self.shared.now, index);
@@ -339,7 +345,7 @@ impl<M: StateMachine> Replica<M> {
     /// Responds to the reads whose read index is applied. If such a read was the first step of a
     /// membership change, lets that change begin instead.
     fn serve_reads(&mut self) {
-        if self.slot.state().is_none() || self.is_settling() || self.integrity.is_log_unmatched() {
+        if self.machine().is_none() || self.is_settling() || self.integrity.is_log_unmatched() {
             return;
         }
         let ready = self.requests.take_ready_reads(self.shared.node.log().last_applied());

@@ -92,6 +92,7 @@ struct Task {
 impl StateMachine for Master {
     type Command = Request;
     type Output = Response;
+    type Event = ();
 
     fn apply(&mut self, context: &mut Context, request: &Request) -> Response {
         match request {

@@ -20,6 +20,7 @@ struct Texts(Vec<String>);
 impl StateMachine for Texts {
     type Command = String;
     type Output = [u64; 3];
+    type Event = ();
 
     fn apply(&mut self, context: &mut Context, text: &String) -> [u64; 3] {
         self.0.push(text.clone());
@@ -36,6 +37,7 @@ struct Forgetful(u64);
 impl StateMachine for Forgetful {
     type Command = u64;
     type Output = ();
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, amount: &u64) {
         self.0 += amount;

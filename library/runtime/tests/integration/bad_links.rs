@@ -24,6 +24,7 @@ struct Sink(usize);
 impl StateMachine for Sink {
     type Command = String;
     type Output = ();
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, text: &String) {
         self.0 += text.len();

@@ -15,6 +15,7 @@ pub(crate) struct Counter(pub(crate) u64);
 impl StateMachine for Counter {
     type Command = u64;
     type Output = u64;
+    type Event = ();
     const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED;
 
     fn apply(&mut self, _: &mut Context, amount: &u64) -> u64 {

@@ -81,7 +81,7 @@ async fn concurrent_commands_share_a_transaction() {
     let writers = std::iter::repeat_n(member, 100).map(async |member| member.propose(1).await);
     writers.collect::<JoinSet<_>>().join_all().await;
     assert_eq!(database.sum(), 100);
-    assert!(database.count("commit") < 5);
+    assert!(database.count("write") < 5);
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +101,7 @@ async fn only_a_follower_without_requests_delays_its_transactions() {
     }
     sleep(Duration::from_millis(50)).await;
     assert_eq!(databases[idle].sum(), 200);
-    let commits = [leader, busy, idle].map(|number| databases[number].count("commit"));
+    let commits = [leader, busy, idle].map(|number| databases[number].count("write"));
     assert!(commits[0] > 30 && commits[1] > 30 && commits[2] < 30, "{commits:?}");
 }
 
@@ -158,6 +158,41 @@ async fn a_foreign_old_or_empty_database_is_refused() {
     }
     assert!(matches!(refusal(Tables::default(), restart).await, DatabaseError::Missing { .. }));
     assert_eq!(read(&start(&cluster, 0, &database).await, Sum::sum).await, count + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_database_that_has_lost_rows_is_refused_at_a_start_and_in_a_backup() {
+    let cluster = Cluster::new(1, 1);
+    let database = Sum::default();
+    let member = start(&cluster, 0, &database).await;
+    propose(&member, 1_045).await;
+    database.storage().committed.sum = 0;
+    let mut backup = Vec::new();
+    in_time(member.backup(&mut backup)).await.unwrap();
+    let refused = refusal(database.tables(), async |it| cluster.start(0, it).await).await;
+    assert!(matches!(refused, DatabaseError::Altered { .. }));
+    let error = restore(&Cluster::new(2, 1).options(0), Sum::default(), &backup[..]).await;
+    assert!(error.unwrap_err().to_string().contains("rows were lost"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_upgrade_stops_the_member_and_is_repeated_at_its_start() {
+    let cluster = Cluster::new(1, 1);
+    let database = Sum::with(existing_data());
+    import(&cluster.options(0).max_feature_level(1), database.clone()).await.unwrap();
+    database.storage().failing_call = "on_upgrade";
+    let error = in_time(start(&cluster, 0, &database).await.stopped()).await.unwrap_err();
+    assert!(error.to_string().contains("upgrade to feature level 2 failed: no disk"), "{error}");
+    assert_eq!(database.sum(), 500);
+    database.storage().failing_call = "";
+    assert_eq!(propose(&start(&cluster, 0, &database).await, 0).await, 50_000);
+}
+
+#[test]
+fn a_unit_test_can_apply_commands() {
+    use tenure_runtime::{Context, StateMachine};
+    let mut database = Sum::default();
+    assert_eq!([2, 3].map(|amount| database.apply(&mut Context::default(), &amount)), [2, 5]);
 }
 
 /// Three members, of which the last is stopped, and needs a snapshot.
@@ -228,7 +263,7 @@ async fn a_forced_cluster_keeps_its_database() {
 async fn a_failed_transaction_stops_the_member_and_is_repeated_at_its_start() {
     let cluster = Cluster::new(1, 1);
     let database = Sum::default();
-    for (sum, method) in (0..).zip(["begin", "try_apply", "commit", "begin"]) {
+    for (sum, method) in (0..).zip(["apply", "write", "apply"]) {
         database.storage().failing_call = "";
         let member = start(&cluster, 0, &database).await;
         assert_eq!(propose(&member, 0).await, sum);

@@ -79,17 +79,24 @@ async fn the_counter_survives_the_kill_of_each_process_and_of_all() {
     assert_eq!(read(&mut NAMES.map(start)[0]).await, 3);
 }
 
+/// Starts the masters of `word_count`, and returns them with the list of their addresses.
+async fn start_masters(directory: &Path) -> ([Process; 3], String) {
+    let start =
+        |name| Process::start("word_count", directory, &["master", name, CLUSTER, "127.0.0.1:0"]);
+    let mut masters = NAMES.map(start);
+    let mut addresses = Vec::new();
+    for master in &mut masters {
+        addresses.push(master.line().await.replace("listening at ", ""));
+    }
+    (masters, addresses.join(","))
+}
+
 #[tokio::test]
 async fn every_file_counts_once_though_the_leader_and_a_worker_are_killed() {
     let directory = TempDir::new().unwrap();
     let path = |name| directory.path().join(name);
     let start = |arguments: &[&str]| Process::start("word_count", directory.path(), arguments);
-    let mut masters = NAMES.map(|name| start(&["master", name, CLUSTER, "127.0.0.1:0"]));
-    let mut addresses = Vec::new();
-    for master in &mut masters {
-        addresses.push(master.line().await.replace("listening at ", ""));
-    }
-    let addresses = addresses.join(",");
+    let (mut masters, addresses) = start_masters(directory.path()).await;
     std::fs::write(path("1"), "one fish, two fish").unwrap();
     std::fs::write(path("3"), "One more").unwrap();
     std::fs::write(path("4"), "more fish").unwrap();
@@ -145,8 +152,7 @@ async fn every_file_counts_once_though_the_leader_and_a_worker_are_killed() {
 async fn an_unreadable_input_fails_its_job_and_not_the_worker() {
     let directory = TempDir::new().unwrap();
     let start = |arguments: &[&str]| Process::start("word_count", directory.path(), arguments);
-    let mut master = start(&["master", "a", "a=unix://a.sock", "127.0.0.1:0"]);
-    let address = master.line().await.replace("listening at ", "");
+    let (_masters, address) = start_masters(directory.path()).await;
     let mut worker = start(&["worker", &address]);
     std::fs::write(directory.path().join("text"), "fish fish").unwrap();
 

@@ -31,6 +31,7 @@ struct Sum(u64, Bug);
 impl StateMachine for Sum {
     type Command = u64;
     type Output = u64;
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, &amount: &u64) -> u64 {
         assert!(self.1 != Bug::Panics || amount != 13, "unlucky");
@@ -158,6 +159,7 @@ struct Calls(u64);
 impl StateMachine for Calls {
     type Command = Sparse;
     type Output = u64;
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, _: &Sparse) -> u64 {
         self.0 += 1;

@@ -144,6 +144,7 @@ impl Gated {
 impl StateMachine for Gated {
     type Command = bool;
     type Output = ();
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, waits: &bool) {
         if *waits {

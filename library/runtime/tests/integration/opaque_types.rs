@@ -40,6 +40,7 @@ macro_rules! release {
             impl StateMachine for Journal {
                 type Command = Command;
                 type Output = ();
+                type Event = ();
                 const FEATURE_LEVEL: u8 = $level;
 
                 fn apply(&mut self, _: &mut Context, command: &Command) {

@@ -78,6 +78,7 @@ struct Inventory {
 impl StateMachine for Inventory {
     type Command = Command;
     type Output = ();
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, command: &Command) {
         match command {

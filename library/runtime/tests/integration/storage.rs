@@ -23,6 +23,7 @@ struct Stored(Arc<Disk>);
 impl StateMachine for Stored {
     type Command = u64;
     type Output = u64;
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, amount: &u64) -> u64 {
         let mut stored = self.0.stored.lock().unwrap();
@@ -77,6 +78,7 @@ struct Journal {
 impl StateMachine for Journal {
     type Command = String;
     type Output = ();
+    type Event = ();
 
     fn apply(&mut self, _: &mut Context, line: &String) {
         self.lines.push(line.clone());

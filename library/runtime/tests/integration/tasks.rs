@@ -18,10 +18,10 @@ struct Numbers(Vec<(u64, u64)>);
 impl StateMachine for Numbers {
     type Command = u64;
     type Output = u64;
+    type Event = usize;
 
-    fn apply(&mut self, context: &mut Context, &number: &u64) -> u64 {
+    fn apply(&mut self, context: &mut Context<usize>, &number: &u64) -> u64 {
         self.0.push((number, context.term.0));
-        context.notify("an event of another type");
         context.notify(self.0.len());
         context.index.0
     }

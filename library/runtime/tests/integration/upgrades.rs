@@ -35,6 +35,7 @@ macro_rules! release {
             impl StateMachine for Account {
                 type Command = Deposit;
                 type Output = Receipt;
+                type Event = ();
                 const FEATURE_LEVEL: u8 = $level;
                 const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED;
 
@@ -60,7 +61,10 @@ release!(v2 2 { #[serde(default)] pub(super) count: u64, #[serde(default)] pub(s
     { #[serde(default)] pub(super) note: String } { pub(super) fee: u64 }
     {
         fn state_hash(&self) -> Option<u64> { Some(self.total + self.count) }
-        fn on_upgrade(&mut self, _: &mut Context) { self.opening += self.total + 1; }
+        fn on_upgrade(&mut self, _: &mut Context) -> std::io::Result<()> {
+            self.opening += self.total + 1;
+            Ok(())
+        }
     }
     |account| account.count += 1
 );

@@ -5,22 +5,27 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use tenure_raft::ClusterTime;
 use tenure_replica::{
-    Context, Receipt, Sessions, SnapshotReader, SnapshotWriter, StateMachine, View,
-    load_with_serde, save_with_serde,
+    Batch, Context, Database, Sessions, SnapshotReader, Transaction, View, load_with_serde,
+    save_with_serde,
 };
 use tenure_testkit::{Simulation, Violation};
 
-use crate::{MISTAKE_SEEDS, run_until};
+use crate::MISTAKE_SEEDS;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Mistake {
     SkipsReceipts,
     KeepsOneReceipt,
     WritesBeforeCommit,
+    WritesReceiptSeparately,
     WritesOnlyAtClose,
+    CommitsFailedBatch,
     ViewsLate,
     LoadsNoReceipts,
+    LoadClearsReceiptsFirst,
+    LoadKeepsTimer,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -30,63 +35,87 @@ struct Tables {
     receipts: BTreeMap<u64, String>,
 }
 
-/// A database that rewrites its only file in each commit.
+/// A database that writes a new file in each commit.
 struct Sum {
-    path: PathBuf,
+    directory: PathBuf,
     tables: Tables,
+    /// The sum from which the timer is derived.
+    timer_sum: u64,
     mistake: Option<Mistake>,
 }
 
 impl Sum {
     fn open(directory: &Path, mistake: Option<Mistake>) -> Sum {
-        let path = directory.join("sum");
-        Sum { tables: read(&path), path, mistake }
+        let tables = read(directory);
+        Sum { directory: directory.to_owned(), timer_sum: tables.sum, tables, mistake }
     }
 
-    fn write(&self) -> io::Result<()> {
-        if self.mistake == Some(Mistake::WritesOnlyAtClose) {
+    fn makes(&self, mistake: Mistake) -> bool {
+        self.mistake == Some(mistake)
+    }
+
+    fn store(&self) -> io::Result<()> {
+        if self.makes(Mistake::WritesOnlyAtClose) {
             return Ok(());
         }
-        // Truncating the file would make ext4 flush it.
-        let _ = fs::remove_file(&self.path);
-        save_with_serde::<Tables>(&self.tables, &mut fs::File::create(&self.path)?)
+        // Renaming over the old file would make ext4 flush the new one.
+        let path = |number: u64| self.directory.join(number.to_string());
+        let newest = newest_file(&self.directory);
+        save_with_serde::<Tables>(&self.tables, &mut fs::File::create(path(0))?)?;
+        fs::rename(path(0), path(newest.unwrap_or(0) + 1))?;
+        newest.map_or(Ok(()), |number| fs::remove_file(path(number)))
     }
 }
 
-fn read(path: &Path) -> Tables {
-    fs::File::open(path).map(|mut file| load_with_serde(&mut file).unwrap()).unwrap_or_default()
+fn newest_file(directory: &Path) -> Option<u64> {
+    let names = fs::read_dir(directory).unwrap().map(|file| file.unwrap().file_name());
+    names.map(|name| name.to_str().unwrap().parse().unwrap()).filter(|&number| number > 0).max()
+}
+
+fn read(directory: &Path) -> Tables {
+    let open = |number: u64| fs::File::open(directory.join(number.to_string())).unwrap();
+    newest_file(directory).map(|it| load_with_serde(&mut open(it)).unwrap()).unwrap_or_default()
 }
 
 impl Drop for Sum {
     fn drop(&mut self) {
         if self.mistake.take() == Some(Mistake::WritesOnlyAtClose) {
-            self.write().unwrap();
+            self.store().unwrap();
         }
     }
 }
 
-impl StateMachine for Sum {
+impl Transaction<Sum> for Sum {
+    fn apply(&mut self, _: &mut Context, amount: &u64) -> io::Result<u64> {
+        self.tables.sum += amount;
+        if self.makes(Mistake::WritesBeforeCommit) {
+            self.store()?;
+        }
+        Ok(self.tables.sum)
+    }
+
+    fn state_hash(&self) -> io::Result<Option<u64>> {
+        Ok(Some(self.tables.sum))
+    }
+}
+
+impl Database for Sum {
     type Command = u64;
     type Output = u64;
+    type Event = ();
     const SESSIONS: Sessions<u64> = Sessions::ENABLED;
-    const HAS_DATABASE: bool = true;
 
-    fn begin(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn apply(&mut self, _: &mut Context<'_>, amount: &u64) -> u64 {
-        self.tables.sum += amount;
-        if self.mistake == Some(Mistake::WritesBeforeCommit) {
-            self.write().unwrap();
+    fn write(&mut self, batch: Batch<'_, Sum>) -> io::Result<()> {
+        let applied = batch.apply(self);
+        if self.makes(Mistake::WritesReceiptSeparately) && applied.is_ok()
+            || self.makes(Mistake::CommitsFailedBatch) && applied.is_err()
+        {
+            self.store()?;
         }
-        self.tables.sum
-    }
-
-    fn commit(&mut self, receipt: &Receipt) -> io::Result<()> {
+        let receipt = applied?;
         let oldest = match self.mistake {
-            Some(Mistake::SkipsReceipts) if receipt.number.is_multiple_of(2) => {
-                return self.write();
+            Some(Mistake::SkipsReceipts) if receipt.number.is_multiple_of(4) => {
+                return self.store();
             }
             Some(Mistake::KeepsOneReceipt) => receipt.number,
             _ => receipt.oldest_needed,
@@ -95,7 +124,8 @@ impl StateMachine for Sum {
         let text = receipt.bytes.iter().copied().map(char::from).collect();
         assert!(receipts.insert(receipt.number, text).is_none(), "each number is new");
         *receipts = receipts.split_off(&oldest);
-        self.write()
+        self.timer_sum = self.tables.sum;
+        self.store()
     }
 
     fn receipts(&self) -> io::Result<Vec<Vec<u8>>> {
@@ -112,27 +142,34 @@ impl StateMachine for Sum {
     }
 
     fn view(&self) -> io::Result<View> {
-        let tables = (self.mistake != Some(Mistake::ViewsLate)).then(|| self.tables.clone());
-        let path = self.path.clone();
+        let tables = (!self.makes(Mistake::ViewsLate)).then(|| self.tables.clone());
+        let directory = self.directory.clone();
         Ok(Box::new(move |out| {
-            save_with_serde::<Tables>(&tables.unwrap_or_else(|| read(&path)), out)
+            save_with_serde::<Tables>(&tables.unwrap_or_else(|| read(&directory)), out)
         }))
     }
 
-    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
-        self.view()?(out)
-    }
-
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
+        if self.makes(Mistake::LoadClearsReceiptsFirst) {
+            self.tables.receipts.clear();
+            self.store()?;
+        }
         let before = std::mem::replace(&mut self.tables, load_with_serde(input)?);
-        if self.mistake == Some(Mistake::LoadsNoReceipts) {
+        if self.makes(Mistake::LoadsNoReceipts) {
             self.tables.receipts = before.receipts;
         }
-        self.write()
+        if !self.makes(Mistake::LoadKeepsTimer) {
+            self.timer_sum = self.tables.sum;
+        }
+        self.store()
     }
 
     fn state_hash(&self) -> Option<u64> {
         Some(self.tables.sum)
+    }
+
+    fn next_timer(&self) -> Option<ClusterTime> {
+        Some(ClusterTime((1 << 50) + self.timer_sum))
     }
 }
 
@@ -147,30 +184,36 @@ fn violation(mistake: Mistake) -> Violation {
 
 #[test]
 fn a_correct_database_passes() {
-    run_until(
-        6,
-        |seeds| simulation(None).run(seeds),
-        |report| {
-            let counts =
-                [report.crashes, report.power_losses, report.snapshots_installed, report.retries];
-            counts.iter().all(|&count| count >= 5)
-        },
-    );
+    let report = simulation(None).run(0..6);
+    let counts = [report.crashes, report.power_losses, report.snapshots_installed, report.retries];
+    assert!(counts.iter().all(|&count| count > 0), "{report:?}");
+    assert_eq!(report.database_crashes, 100);
 }
 
 #[test]
-fn a_database_that_would_apply_a_command_twice_is_found() {
+fn a_write_before_the_commit_is_found() {
     assert!(matches!(violation(Mistake::WritesBeforeCommit), Violation::NotAtomic { .. }));
-    let found = violation(Mistake::SkipsReceipts).to_string();
-    assert!(found.contains("receipt") || found.contains("does not match"), "{found}");
 }
 
 #[test]
-fn a_database_that_loses_data_is_found() {
+fn a_receipt_in_a_second_transaction_is_found() {
+    assert!(matches!(violation(Mistake::WritesReceiptSeparately), Violation::NotAtomic { .. }));
+}
+
+#[test]
+fn a_load_that_begins_by_deleting_the_receipts_is_found() {
+    assert!(matches!(violation(Mistake::LoadClearsReceiptsFirst), Violation::NotAtomic { .. }));
+}
+
+#[test]
+fn each_breach_of_the_contract_is_named() {
     for (mistake, text) in [
-        (Mistake::WritesOnlyAtClose, "the database is empty"),
-        (Mistake::KeepsOneReceipt, "does not get the output"),
-        (Mistake::LoadsNoReceipts, "must copy the receipts"),
+        (Mistake::SkipsReceipts, "stores its receipt"),
+        (Mistake::KeepsOneReceipt, "deletes exactly"),
+        (Mistake::WritesOnlyAtClose, "after `sync`"),
+        (Mistake::CommitsFailedBatch, "rolled back"),
+        (Mistake::LoadsNoReceipts, "`load` replaces"),
+        (Mistake::LoadKeepsTimer, "+    next_timer"),
     ] {
         let found = violation(mistake).to_string();
         assert!(found.contains(text), "{found}");

@@ -24,8 +24,9 @@ macro_rules! machine {
         impl StateMachine for $name {
             type Command = u64;
             type Output = u64;
+            type Event = ();
 
-            fn apply(&mut self, _: &mut Context<'_>, &$number: &u64) -> u64 {
+            fn apply(&mut self, _: &mut Context, &$number: &u64) -> u64 {
                 let $this = self;
                 $apply
             }
@@ -182,8 +183,9 @@ fn a_timer_that_does_not_advance_is_found() {
     impl StateMachine for Alarm {
         type Command = u64;
         type Output = u64;
+        type Event = ();
 
-        fn apply(&mut self, _: &mut Context<'_>, _: &u64) -> u64 {
+        fn apply(&mut self, _: &mut Context, _: &u64) -> u64 {
             self.0 += 1;
             0
         }
@@ -215,8 +217,9 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
     /// A value to store, or `None` for the timer's command.
     type Command = Option<u64>;
     type Output = usize;
+    type Event = ();
 
-    fn apply(&mut self, context: &mut Context<'_>, command: &Option<u64>) -> usize {
+    fn apply(&mut self, context: &mut Context, command: &Option<u64>) -> usize {
         self.values.insert(context.index.0, command.unwrap_or(0));
         self.expires_us = command.map(|_| context.time.0 + 20_000);
         self.values.len()
@@ -311,9 +314,10 @@ impl Ledger {
 impl StateMachine for Ledger {
     type Command = u64;
     type Output = u64;
+    type Event = ();
 
     /// Appends a number, and returns the element at a position that is derived from the number.
-    fn apply(&mut self, _: &mut Context<'_>, &number: &u64) -> u64 {
+    fn apply(&mut self, _: &mut Context, &number: &u64) -> u64 {
         self.unsaved.insert(self.len, number);
         self.len += 1;
         self.get(number % self.len).expect("the member has kept or sent every file")

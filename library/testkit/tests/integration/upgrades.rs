@@ -36,11 +36,12 @@ macro_rules! release {
             impl StateMachine for Account {
                 type Command = Deposit;
                 type Output = Receipt;
+                type Event = ();
                 const FEATURE_LEVEL: u8 = $level;
                 const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED;
 
                 #[allow(clippy::needless_update)]
-                fn apply(&mut self, $context: &mut Context<'_>, $deposit: &Deposit) -> Receipt {
+                fn apply(&mut self, $context: &mut Context, $deposit: &Deposit) -> Receipt {
                     let $this = self;
                     $this.total += $deposit.amount;
                     $apply
@@ -172,6 +173,7 @@ impl<const LEVEL: u8, const BUG: u8> Codec for Add<LEVEL, BUG> {
 impl<const LEVEL: u8, const BUG: u8> StateMachine for Sum<LEVEL, BUG> {
     type Command = Add<LEVEL, BUG>;
     type Output = u16;
+    type Event = ();
     const FEATURE_LEVEL: u8 = LEVEL;
 
     fn command_level(add: &Self::Command) -> Option<u8> {
@@ -182,7 +184,7 @@ impl<const LEVEL: u8, const BUG: u8> StateMachine for Sum<LEVEL, BUG> {
         })
     }
 
-    fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> u16 {
+    fn apply(&mut self, context: &mut Context, command: &Self::Command) -> u16 {
         self.0 =
             self.0.wrapping_add(command.0) & if context.feature_level == 1 { 0xff } else { 0xffff };
         self.0
@@ -234,9 +236,10 @@ macro_rules! alarm {
             impl StateMachine for Alarm {
                 type Command = Command;
                 type Output = ();
+                type Event = ();
                 const FEATURE_LEVEL: u8 = $level;
 
-                fn apply(&mut self, context: &mut Context<'_>, command: &Command) {
+                fn apply(&mut self, context: &mut Context, command: &Command) {
                     self.0 = matches!(command, Command::Set).then_some(context.time);
                 }
 
@@ -278,9 +281,10 @@ macro_rules! tagged {
             impl StateMachine for Total {
                 type Command = Command;
                 type Output = ();
+                type Event = ();
                 const FEATURE_LEVEL: u8 = $level;
 
-                fn apply(&mut self, _: &mut Context<'_>, command: &Command) {
+                fn apply(&mut self, _: &mut Context, command: &Command) {
                     let Command::Add { $($field),* } = command;
                     $(self.sum += $field;)*
                     self.last = Some(*command);

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tenure_kv::{Compacted, Ending, Kv, KvReplica, Replica, ValueStatus};
+use tenure_kv::{Compacted, Kv, KvReplica, Notification, Replica, ValueStatus};
 use tenure_runtime::unstable::{Dropper, Notice, Observer};
-use tenure_store::znodes::Outcome;
 use tenure_store::{Store, Users};
 use tokio::sync::{mpsc, watch};
 
@@ -67,13 +66,12 @@ impl Observer<Kv> for Publisher {
     }
 
     fn on_notice(&mut self, notice: Notice, dropper: &Dropper) {
-        if notice.get::<Outcome>().is_some() {
-            return self.tree.push(notice);
-        }
-        if notice.get::<Vec<Ending>>().is_some() {
-            return drop(self.endings.send(notice));
-        }
-        let Some(Compacted { before, revision, is_replay }) = notice.get() else { return };
+        let Compacted { before, revision, is_replay } = match notice.get() {
+            Some(Notification::Znodes(_)) => return self.tree.push(notice),
+            Some(Notification::Endings(_)) => return drop(self.endings.send(notice)),
+            Some(Notification::Compacted(compacted)) => &**compacted,
+            None => return,
+        };
         if let Some(surplus) = self.changes.keep(before.history()) {
             dropper.drop_in_background(surplus.into_garbage());
         }

@@ -17,7 +17,7 @@ pub struct TreeUpdate {
 impl TreeUpdate {
     /// Returns the effects of each znode command in this update, in log order.
     pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
-        self.notices.iter().filter_map(Notice::get)
+        self.notices.iter().filter_map(tenure_kv::Notification::znodes_of)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Counts and logs the ends of leases and sessions, outside the event loop.
 
-use tenure_kv::{Ending, Owner};
+use tenure_kv::{Notification, Owner};
 use tenure_runtime::unstable::Notice;
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -12,7 +12,8 @@ pub(crate) async fn run(service: Service, mut notices: UnboundedReceiver<Notice>
     while let Some(notice) = notices.recv().await {
         // As in etcd and ZooKeeper, only the leader counts, so that the members' counters add up.
         let is_leader = service.leadership().borrow().is_leader;
-        for ending in notice.get::<Vec<Ending>>().expect("the publisher has checked the type") {
+        let Some(Notification::Endings(endings)) = notice.get() else { continue };
+        for ending in endings {
             match ending.owner.filter(|_| ending.is_expiry && is_leader) {
                 Some(Owner::Lease(_)) => _ = service.metrics().expired_leases.inc(),
                 Some(Owner::Session(_)) => _ = service.metrics().zookeeper.expired_sessions.inc(),

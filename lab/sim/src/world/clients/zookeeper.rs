@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tenure_kv::zookeeper::{Output, Processor, Request};
 use tenure_kv::{KvReplica, Proposal};
 use tenure_raft::NodeId;
-use tenure_replica::{Notice, RequestId};
+use tenure_replica::RequestId;
 use tenure_sim_cluster::Random;
 use tenure_store::Command;
 
@@ -253,7 +253,7 @@ pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
     let Some(port) = &mut front_end.zookeeper else { return false };
     let ZooKeeperPort { processor, notices, proposals, renewal, ready } = port;
     processor.advance(
-        std::mem::take(notices).iter().filter_map(Notice::get),
+        std::mem::take(notices).iter().filter_map(tenure_kv::Notification::znodes_of),
         replica.store().tree().clone(),
     );
     processor.set_has_leader(now, replica.node().leader_id().is_some());

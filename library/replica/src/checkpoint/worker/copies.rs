@@ -14,7 +14,7 @@ use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
 use crate::checkpoint::files::{DataFile, FileName};
 use crate::checkpoint::job::{CopyDone, CopyJob};
 use crate::checkpoint::part::{self, PartError, SegmentReader};
-use crate::database::failed;
+use crate::database::{failed, open_view};
 use crate::machine::StateMachine;
 use crate::state::State;
 
@@ -28,7 +28,7 @@ impl<D: Disk> CheckpointWorker<D> {
     ) -> Result<CopyDone, CheckpointFault> {
         match job {
             CopyJob::OpenView(state) => {
-                self.view = Some((state.machine.view(), state.feature_level()));
+                self.view = Some((open_view(&state.machine), state.feature_level()));
                 Ok(CopyDone::ViewOpened)
             }
             CopyJob::Write => {

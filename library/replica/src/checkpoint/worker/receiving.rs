@@ -17,6 +17,7 @@ use crate::checkpoint::part::{Header, PartError, SegmentReader};
 use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
 use crate::checkpoint::stream::{HEADER_BYTES, decode_header};
 use crate::data_dir::INCOMING_FILE;
+use crate::database;
 use crate::machine::StateMachine;
 use crate::state::State;
 
@@ -204,7 +205,7 @@ impl<D: Disk> CheckpointWorker<D> {
         if M::HAS_DATABASE && state.database.stamp != stamp {
             state.database.allow_replacement(&mut state.machine, stamp)?;
         }
-        state.database.sync(&mut state.machine)?;
+        database::sync(&mut state.machine)?;
         segments.push(Segment { last_included, cursor, len_bytes, crc });
         self.publish(
             INCOMING_FILE,

@@ -88,8 +88,9 @@ fn without_length<S: Serializer>(values: &[Value], serializer: S) -> Result<S::O
 impl<T: Data> StateMachine for Machine<T> {
     type Command = ();
     type Output = ();
+    type Event = ();
 
-    fn apply(&mut self, _: &mut Context<'_>, (): &()) {}
+    fn apply(&mut self, _: &mut Context, (): &()) {}
 
     crate::serde_snapshots!();
 }

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde::{Deserialize, Serialize};
 use tenure_runtime::{
-    Context, Receipt, Sessions, SnapshotReader, SnapshotWriter, StateMachine, View,
-    load_with_serde, save_with_serde,
+    Batch, Context, Database, Sessions, SnapshotReader, Transaction, View, load_with_serde,
+    save_with_serde,
 };
 
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
@@ -32,7 +32,6 @@ pub(super) struct Storage {
 #[derive(Clone, Default)]
 pub(super) struct Sum {
     storage: Arc<Mutex<Storage>>,
-    transaction: Option<Tables>,
 }
 
 impl Sum {
@@ -51,7 +50,6 @@ impl Sum {
     }
 
     pub(super) fn sum(&self) -> u64 {
-        assert!(self.transaction.is_none(), "no read sees an open transaction");
         self.storage().committed.sum
     }
 
@@ -66,40 +64,43 @@ impl Sum {
     }
 }
 
-impl StateMachine for Sum {
+struct Open<'a>(&'a Sum, Tables);
+
+impl Transaction<Sum> for Open<'_> {
+    fn apply(&mut self, _: &mut Context, amount: &u64) -> io::Result<u64> {
+        self.1.sum += amount;
+        self.0.call("apply").map(|_| self.1.sum)
+    }
+
+    fn on_upgrade(&mut self, _: &mut Context) -> io::Result<()> {
+        self.1.sum *= 100;
+        self.0.call("on_upgrade").map(drop)
+    }
+
+    fn state_hash(&self) -> io::Result<Option<u64>> {
+        Ok(Some(self.1.sum))
+    }
+}
+
+impl Database for Sum {
     type Command = u64;
     type Output = u64;
+    type Event = ();
     const SESSIONS: Sessions<u64> = Sessions::ENABLED;
-    const HAS_DATABASE: bool = true;
     const FEATURE_LEVEL: u8 = 2;
 
-    fn on_upgrade(&mut self, _: &mut Context) {
-        self.transaction.as_mut().unwrap().sum *= 100;
-    }
-
-    fn begin(&mut self) -> io::Result<()> {
-        let tables = self.call("begin")?.committed.clone();
-        assert!(self.transaction.replace(tables).is_none(), "transactions do not nest");
-        Ok(())
-    }
-
-    fn apply(&mut self, _: &mut Context, amount: &u64) -> u64 {
-        let tables = self.transaction.as_mut().unwrap();
-        tables.sum += amount;
-        tables.sum
-    }
-
-    fn try_apply(&mut self, context: &mut Context, amount: &u64) -> io::Result<u64> {
-        let output = self.apply(context, amount);
-        self.call("try_apply").map(|_| output)
-    }
-
-    fn commit(&mut self, receipt: &Receipt) -> io::Result<()> {
-        let mut tables = self.transaction.take().unwrap();
-        tables.receipts.insert(receipt.number, receipt.bytes.clone());
+    fn write(&mut self, batch: Batch<'_, Sum>) -> io::Result<()> {
+        let mut transaction = Open(self, self.tables());
+        let receipt = batch.apply(&mut transaction)?;
+        let Open(_, mut tables) = transaction;
+        tables.receipts.insert(receipt.number, receipt.bytes);
         tables.receipts = tables.receipts.split_off(&receipt.oldest_needed);
-        self.call("commit")?.committed = tables;
+        self.call("write")?.committed = tables;
         Ok(())
+    }
+
+    fn state_hash(&self) -> Option<u64> {
+        Some(self.sum())
     }
 
     fn receipts(&self) -> io::Result<Vec<Vec<u8>>> {
@@ -124,10 +125,6 @@ impl StateMachine for Sum {
             drop(gate.lock());
             save_with_serde::<Tables>(&tables, out)
         }))
-    }
-
-    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
-        self.view()?(out)
     }
 
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {

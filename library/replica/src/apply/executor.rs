@@ -1,0 +1,336 @@
+//! Applies one entry to the replicated state.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tenure_raft::takeover::TERM_FENCE;
+use tenure_raft::{Index, NodeId, Payload};
+
+use super::{ApplyError, Committed, Decoded, Outcome, needs_transaction};
+use crate::database::{Ledger, failed};
+use crate::identity::HistoryId;
+use crate::machine::schema::Schema;
+use crate::machine::sessions::{Seen, SessionTable};
+use crate::machine::{
+    ClusterEvent, Context, Effects, Notice, SnapshotReader, SnapshotWriter, StateMachine,
+    StateReplaced, Transaction,
+};
+use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
+use crate::proposal::command::{Body, Conditions};
+use crate::request::Failure;
+use crate::state::State;
+
+/// The receiver of the state machine's commands.
+pub(super) enum Target<'a, M: StateMachine> {
+    /// The machine, in the event loop.
+    EventLoop(&'a mut M),
+    /// The machine, on a thread that may block.
+    Worker(&'a mut M),
+    /// An open transaction of the machine's database.
+    Transaction(&'a mut dyn Transaction<M>),
+}
+
+impl<M: StateMachine> Target<'_, M> {
+    pub(super) fn machine(&mut self) -> Option<&mut M> {
+        match self {
+            Target::EventLoop(machine) | Target::Worker(machine) => Some(machine),
+            Target::Transaction(_) => None,
+        }
+    }
+
+    fn size_bytes(&mut self) -> u64 {
+        self.machine().map_or(0, |machine| machine.size_bytes())
+    }
+
+    fn state_hash(&self) -> Result<Option<u64>, ApplyError> {
+        match self {
+            Target::EventLoop(machine) | Target::Worker(machine) => Ok(machine.state_hash()),
+            Target::Transaction(it) => Ok(it.state_hash().map_err(failed("state_hash"))?),
+        }
+    }
+
+    fn apply(
+        &mut self,
+        context: &mut Context<M::Event>,
+        command: &M::Command,
+    ) -> Result<M::Output, ApplyError> {
+        match self {
+            Target::EventLoop(machine) => Ok(machine.apply(context, command)),
+            Target::Worker(machine) => machine.try_apply(context, command).map_err(|error| {
+                let id = tenure_raft::EntryId::new(context.index, context.term);
+                ApplyError::Unreadable { id, why: error.to_string() }
+            }),
+            Target::Transaction(it) => Ok(it.apply(context, command).map_err(failed("apply"))?),
+        }
+    }
+
+    fn on_upgrade(&mut self, context: &mut Context<M::Event>) -> Result<(), ApplyError> {
+        let level = context.feature_level;
+        let result = match self {
+            Target::EventLoop(machine) | Target::Worker(machine) => machine.on_upgrade(context),
+            Target::Transaction(it) => it.on_upgrade(context),
+        };
+        result.map_err(|error| ApplyError::Upgrade { level, why: error.to_string() })
+    }
+}
+
+/// The parts of a [`State`], borrowed separately, because a transaction borrows the machine.
+pub(super) struct Executor<'a, M: StateMachine> {
+    pub(super) target: Target<'a, M>,
+    pub(super) cluster: &'a mut ClusterState,
+    pub(super) sessions: &'a mut Arc<SessionTable>,
+    pub(super) database: &'a mut Ledger,
+    pub(super) applied_index: &'a mut Index,
+    pub(super) effects: &'a mut Effects,
+    /// The number of entries between two comparisons of the members' states.
+    pub(super) compare_entries: u64,
+}
+
+impl<M: StateMachine> State<M> {
+    /// Applies the next entry in the event loop. Only an upgrade can fail.
+    pub(crate) fn apply(
+        &mut self,
+        committed: &Committed,
+        decoded: Decoded<M::Command>,
+        compare_entries: u64,
+        effects: &mut Effects,
+    ) -> Result<Outcome<M::Output>, ApplyError> {
+        let State { machine, cluster, sessions, database, applied_index, .. } = self;
+        let target = Target::EventLoop(machine);
+        Executor { target, cluster, sessions, database, applied_index, effects, compare_entries }
+            .apply(committed, decoded)
+    }
+}
+
+impl<M: StateMachine> Executor<'_, M> {
+    /// Whether the machine's database contains the entry at `index` already.
+    pub(super) fn has_stored(&self, index: Index) -> bool {
+        M::HAS_DATABASE && self.database.contains(index)
+    }
+
+    /// Applies the next entry. The new state depends only on the old state and the entry (paper
+    /// §2). After [`ApplyError::Unreadable`], the state is unchanged.
+    pub(super) fn apply(
+        &mut self,
+        committed: &Committed,
+        decoded: Decoded<M::Command>,
+    ) -> Result<Outcome<M::Output>, ApplyError> {
+        let &Committed { ref entry, ref removed, is_awaited, is_replay } = committed;
+        let id = entry.id;
+        let index = entry.id.index;
+        assert_eq!(index, self.applied_index.next(), "entries are applied in order");
+        let is_written = needs_transaction::<M>(decoded.as_ref()) && !self.has_stored(index);
+        let (proposal, body) = decoded.unzip();
+        let changes_cluster = matches!(entry.payload, Payload::Configuration(_))
+            || matches!(body, Some(Body::Cluster(_)));
+        let before_bytes = self.target.size_bytes();
+        let mut context = Context {
+            index,
+            term: id.term,
+            time: entry.time,
+            feature_level: self.cluster.machine_level(),
+            is_awaited,
+            is_replay,
+            ..Context::default()
+        };
+        let output = name_index_in_panic(index, || match body {
+            Some(Body::Machine(command)) => {
+                self.execute(&mut context, &command, Conditions::from_entry(entry))
+            }
+            body => {
+                self.change(&mut context, body.and_then(Body::into_cluster_command), removed)?;
+                Ok(None)
+            }
+        })?;
+        self.effects.collect(&mut context);
+        *self.applied_index = index;
+        self.cluster.hash_entry(entry);
+        if is_written {
+            self.database.on_written(entry, self.cluster);
+        }
+        if let Inheritance::Unsettled { last, .. } = &mut self.cluster.inheritance
+            && id.term < TERM_FENCE
+        {
+            *last = id;
+        }
+        Ok(Outcome {
+            id,
+            entry_bytes: entry.size_bytes(),
+            state_bytes: (before_bytes, self.target.size_bytes()),
+            state_hash: if self.is_compared(index) { self.target.state_hash()? } else { None },
+            proposal,
+            output: if is_awaited { output } else { None },
+            changes_cluster,
+        })
+    }
+
+    /// Whether the members compare their states after the entry at `index`.
+    fn is_compared(&self, index: Index) -> bool {
+        // States are compared more often at the start of the log, because the members may have
+        // begun with different states.
+        let is_due = index.0.is_multiple_of(self.compare_entries)
+            || index.0 < self.compare_entries && index.0.is_power_of_two();
+        // Inherited states are expected to differ until one is chosen.
+        is_due
+            && !matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
+            && !self.cluster.may_hash_differently::<M>()
+            && !self.has_stored(index.next())
+    }
+
+    /// Applies a state machine command if its preconditions on the term and the client session
+    /// hold, and returns the output or the failure. Returns `None` if the machine's database
+    /// already contains the entry.
+    fn execute(
+        &mut self,
+        context: &mut Context<M::Event>,
+        command: &M::Command,
+        Conditions { term, session }: Conditions,
+    ) -> Result<Option<Result<M::Output, Failure>>, ApplyError> {
+        let session = session.zip(M::SESSIONS.0);
+        let earlier = match &session {
+            _ if term.is_some_and(|term| term != context.term) => Some(Err(Failure::LeaderChanged)),
+            None => None,
+            Some(((id, sequence), codec)) => {
+                match self.sessions.seen(*id, *sequence, context.index) {
+                    Seen::New => None,
+                    Seen::Applied(output) => {
+                        let output = match output {
+                            Some(bytes) if context.is_awaited => (codec.decode)(bytes).ok(),
+                            _ => None,
+                        };
+                        Some(output.ok_or(Failure::OutputLost))
+                    }
+                    Seen::Expired => Some(Err(Failure::SessionExpired)),
+                }
+            }
+        };
+        if earlier.is_some() {
+            self.change(context, None, &[])?;
+            return Ok(earlier);
+        }
+        // Every member stores the last output of a session, so the machine must produce the output
+        // even if no client waits here.
+        context.is_awaited |= session.is_some();
+        let is_new = !self.has_stored(context.index);
+        let output = is_new.then(|| self.target.apply(context, command)).transpose()?;
+        if let Some(((id, sequence), codec)) = session {
+            let mut buffer = Vec::new();
+            let encoded = match &output {
+                Some(output) => {
+                    (codec.encode)(output, &mut buffer).ok().map(|()| Bytes::from(buffer))
+                }
+                None => self.database.take_output(context.index),
+            };
+            if let Some(bytes) = encoded.as_ref().filter(|_| M::HAS_DATABASE && is_new) {
+                self.database.store_output(context.index, bytes);
+            }
+            Arc::make_mut(self.sessions).record(id, sequence, context.index, encoded);
+        }
+        Ok(output.map(Ok))
+    }
+
+    /// Applies an entry that has no command for the state machine: a change to the cluster's
+    /// metadata (`ClusterCommand`), a configuration or a no-op.
+    fn change(
+        &mut self,
+        context: &mut Context<M::Event>,
+        command: Option<ClusterCommand>,
+        removed: &[NodeId],
+    ) -> Result<(), ApplyError> {
+        let event = match command {
+            Some(ClusterCommand::RaiseLevel { level, history_id, schema }) => {
+                self.cluster.history_id = self.cluster.history_id.or(HistoryId::new(history_id));
+                if level > self.cluster.level {
+                    if !self.has_stored(context.index) && level <= M::FEATURE_LEVEL {
+                        self.upgrade(context, level, &schema)?;
+                    }
+                    (self.cluster.level, self.cluster.schema) = (level, schema);
+                }
+                ClusterEvent::NoOp
+            }
+            Some(ClusterCommand::Diverged(id)) => {
+                self.cluster.mark_diverged(id);
+                ClusterEvent::Diverged(id)
+            }
+            Some(ClusterCommand::Disagreement) => {
+                self.cluster.disagrees = M::STOPS_ON_DISAGREEMENT;
+                ClusterEvent::Disagreement
+            }
+            Some(ClusterCommand::Settle { data_hash, is_confirmed, .. }) => {
+                if let Inheritance::Unsettled { last, .. } = self.cluster.inheritance {
+                    self.cluster.inheritance = if is_confirmed {
+                        Inheritance::Settled
+                    } else {
+                        Inheritance::Unconfirmed { data_hash, last }
+                    };
+                }
+                ClusterEvent::NoOp
+            }
+            Some(ClusterCommand::Confirm) => {
+                self.cluster.inheritance = Inheritance::Settled;
+                ClusterEvent::NoOp
+            }
+            // A running replica stops before such an entry. This arm is reached when the log is
+            // replayed to force a new cluster, which skips the entry.
+            Some(ClusterCommand::Unknown) => ClusterEvent::NoOp,
+            None if removed.is_empty() => ClusterEvent::NoOp,
+            None => {
+                for &id in removed {
+                    self.cluster.remove(id);
+                }
+                ClusterEvent::Removed(removed)
+            }
+        };
+        if let Some(machine) = self.target.machine() {
+            machine.advance(context, event);
+        }
+        Ok(())
+    }
+
+    /// Upgrades the state machine from the cluster's feature level to the higher `level`.
+    fn upgrade(
+        &mut self,
+        context: &mut Context<M::Event>,
+        level: u8,
+        schema: &Schema,
+    ) -> Result<(), ApplyError> {
+        // Snapshots of the older level omit new fields, and each member has loaded one at a
+        // different time, so the values of those fields differ between members. Saving and loading
+        // the state now resets them on all members. If that fails, the state is unchanged, and
+        // stopping would not help: a rollback is no longer possible.
+        let older = self.cluster.older_state::<M>();
+        if older.is_some_and(|older| schema.state.is_known() && *older != *schema.state)
+            && let Some(machine) = self.target.machine()
+        {
+            let mut bytes = Vec::new();
+            let mut out = SnapshotWriter::new(&mut bytes, context.feature_level);
+            out.older = older;
+            if machine.save(&mut out).is_ok() {
+                let _ =
+                    machine.load(&mut SnapshotReader::new(&mut &bytes[..], context.feature_level));
+                self.effects.notices.push(Notice::new(context.index, StateReplaced));
+            }
+        }
+        while context.feature_level < level {
+            context.feature_level += 1;
+            self.target.on_upgrade(context)?;
+        }
+        Ok(())
+    }
+}
+
+/// Runs `apply`, and adds the index of the entry to the message if it panics.
+fn name_index_in_panic<T>(index: Index, apply: impl FnOnce() -> T) -> T {
+    catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|panic| {
+        let text = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or(panic.downcast_ref::<&str>().copied());
+        resume_unwind(Box::new(format!(
+            "the state machine panicked at index {}: {}",
+            index.0,
+            text.unwrap_or("?")
+        )))
+    })
+}

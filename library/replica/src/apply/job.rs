@@ -1,0 +1,185 @@
+//! Applies a batch of entries outside the event loop, where the state machine may block.
+
+use std::collections::VecDeque;
+
+use tenure_raft::{Configuration, Entry, Payload};
+
+use super::executor::{Executor, Target};
+use super::{ApplyError, Committed, Outcome, decode, needs_transaction, removed_between};
+use crate::FeatureLevel;
+use crate::machine::{Effects, StateMachine};
+use crate::membership::cluster_state::ClusterCommand;
+use crate::proposal::command;
+use crate::request::Failure;
+use crate::state::State;
+
+/// A batch of committed entries for a worker to apply, with the state to apply them to.
+#[derive(Clone, Debug)]
+pub struct ApplyJob<M> {
+    pub(crate) state: Box<State<M>>,
+    pub(crate) entries: VecDeque<Committed>,
+    pub(crate) level: FeatureLevel,
+    pub(crate) compare_entries: u64,
+    /// The job stops early once the state machine holds this many bytes in memory that a checkpoint
+    /// would move to files (unsaved bytes). Even a small
+    /// entry may add many.
+    pub(crate) max_unsaved_bytes: u64,
+}
+
+/// The results of an [`ApplyJob`].
+#[derive(Clone, Debug)]
+pub struct ApplyDone<M: StateMachine> {
+    pub(crate) state: Box<State<M>>,
+    pub(crate) outcomes: Vec<Outcome<M::Output>>,
+    pub(crate) effects: Effects,
+    /// The entries that were not applied.
+    pub(crate) remaining: VecDeque<Committed>,
+    /// The error that stopped the job before its last entry, if any.
+    pub error: Option<ApplyError>,
+}
+
+impl<M: StateMachine> ApplyJob<M> {
+    /// Applies the entries in order. Stops early after an error, before an entry that the replica
+    /// must check first, or when the state machine's `unsaved_bytes` reach the job's limit. In a
+    /// database, the entries are one transaction.
+    #[must_use]
+    pub fn run(self) -> ApplyDone<M> {
+        let ApplyJob { mut state, mut entries, level, compare_entries, max_unsaved_bytes } = self;
+        let count = entries.iter().take_while(|it| !needs_admission(&it.entry)).count();
+        let outcomes = Vec::with_capacity(count);
+        let mut batch = Entries {
+            entries: &entries.make_contiguous()[..count],
+            level,
+            max_unsaved_bytes,
+            outcomes,
+        };
+        let mut effects = Effects::default();
+        let error = state.apply_batch(&mut batch, compare_entries, &mut effects).err();
+        let outcomes = batch.outcomes;
+        entries.drain(..outcomes.len());
+        ApplyDone { state, outcomes, effects, remaining: entries, error }
+    }
+}
+
+/// Whether the entry belongs to a migration from etcd, and may make this member reject the state
+/// that it has imported. The apply worker stops before such an entry, so that the replica can check
+/// it first. See [`settlement`](crate::settlement).
+fn needs_admission(entry: &Entry) -> bool {
+    let Payload::Command(bytes) = &entry.payload else { return false };
+    matches!(
+        command::decode_cluster_command(bytes),
+        Some(ClusterCommand::Settle { .. } | ClusterCommand::Unknown)
+    )
+}
+
+/// The entries of a batch, and the outcomes of those that have been applied.
+struct Entries<'a, O> {
+    entries: &'a [Committed],
+    level: FeatureLevel,
+    max_unsaved_bytes: u64,
+    outcomes: Vec<Outcome<O>>,
+}
+
+/// The reason why an executor has stopped without an error.
+#[derive(PartialEq, Eq)]
+enum Stop {
+    Finished,
+    NeedsTransaction,
+}
+
+impl<O> Entries<'_, O> {
+    fn apply<M: StateMachine<Output = O>>(
+        &mut self,
+        mut executor: Executor<'_, M>,
+    ) -> Result<Stop, ApplyError> {
+        while let Some(committed) = self.entries.get(self.outcomes.len()) {
+            let decoded = decode::<M>(&committed.entry, self.level)?;
+            if needs_transaction::<M>(decoded.as_ref())
+                && !executor.has_stored(committed.entry.id.index)
+                && executor.target.machine().is_some()
+            {
+                return Ok(Stop::NeedsTransaction);
+            }
+            self.outcomes.push(executor.apply(committed, decoded)?);
+            let unsaved_bytes = executor.target.machine().map_or(0, |it| it.unsaved_bytes());
+            if unsaved_bytes >= self.max_unsaved_bytes || executor.database.is_receipt_full() {
+                break;
+            }
+        }
+        Ok(Stop::Finished)
+    }
+}
+
+impl<M: StateMachine> State<M> {
+    /// Applies the next committed entry without a replica, for tools and checkers, and returns the
+    /// result of its command, if any. `before` is the configuration in force before the entry.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this release cannot execute the entry, or the state machine fails.
+    pub fn replay(
+        &mut self,
+        entry: Entry,
+        before: &Configuration,
+    ) -> Result<Option<Result<M::Output, Failure>>, ApplyError> {
+        self.replay_if(entry, before, true)
+    }
+
+    /// Applies an entry like [`Self::replay`]. If `is_awaited` is false, no output is returned, and
+    /// the state machine may skip the work of producing one.
+    pub(crate) fn replay_if(
+        &mut self,
+        entry: Entry,
+        before: &Configuration,
+        is_awaited: bool,
+    ) -> Result<Option<Result<M::Output, Failure>>, ApplyError> {
+        let removed = match &entry.payload {
+            Payload::Configuration(configuration) => removed_between(before, configuration),
+            Payload::Empty | Payload::Command(_) => Vec::new(),
+        };
+        let mut batch = Entries {
+            entries: &[Committed { entry, removed, is_awaited, is_replay: true }],
+            level: FeatureLevel(M::FEATURE_LEVEL),
+            max_unsaved_bytes: u64::MAX,
+            outcomes: Vec::new(),
+        };
+        self.apply_batch(&mut batch, 0, &mut Effects::default())?;
+        Ok(batch.outcomes.pop().expect("the entry was applied").output)
+    }
+
+    /// Applies entries, from the first that changes a database on in one transaction.
+    fn apply_batch(
+        &mut self,
+        batch: &mut Entries<'_, M::Output>,
+        compare_entries: u64,
+        effects: &mut Effects,
+    ) -> Result<(), ApplyError> {
+        let State { machine, cluster, sessions, database, applied_index, .. } = self;
+        let target = Target::Worker(machine);
+        let executor = Executor {
+            target,
+            cluster,
+            sessions,
+            database,
+            applied_index,
+            effects,
+            compare_entries,
+        };
+        if batch.apply(executor)? == Stop::Finished {
+            return Ok(());
+        }
+        database.write(machine, |database, transaction| {
+            let target = Target::Transaction(transaction);
+            let executor = Executor {
+                target,
+                cluster,
+                sessions,
+                database,
+                applied_index,
+                effects,
+                compare_entries,
+            };
+            batch.apply(executor).map(drop)
+        })
+    }
+}
