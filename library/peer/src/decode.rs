@@ -343,6 +343,7 @@ fn parse_forward_applied(applied: pb::ForwardApplied) -> Result<ForwardApplied, 
 fn parse_forward_refused(refused: pb::ForwardRefused) -> Result<ForwardRefused, DecodeError> {
     let why = match refused.reason() {
         pb::forward_refused::Reason::NotLeader => ForwardRefusal::NotLeader,
+        pb::forward_refused::Reason::Overloaded if refused.is_too_large => ForwardRefusal::TooLarge,
         pb::forward_refused::Reason::Overloaded => ForwardRefusal::Overloaded,
         pb::forward_refused::Reason::NoSpace => ForwardRefusal::NoSpace,
         pb::forward_refused::Reason::Unsupported => ForwardRefusal::Unsupported,
@@ -350,7 +351,8 @@ fn parse_forward_refused(refused: pb::ForwardRefused) -> Result<ForwardRefused, 
             return Err(DecodeError::Missing("the reason of a refusal"));
         }
     };
-    let pb::ForwardRefused { term: number, incarnation, attempts, reason: _ } = refused;
+    let pb::ForwardRefused { term: number, incarnation, attempts, reason: _, is_too_large: _ } =
+        refused;
     Ok(ForwardRefused {
         term: term(number)?,
         incarnation,

@@ -315,7 +315,9 @@ fn acknowledged(message: &Acknowledged) -> pb::Acknowledged {
 fn forward_refused(refused: &ForwardRefused) -> pb::ForwardRefused {
     let reason = match refused.why {
         ForwardRefusal::NotLeader => pb::forward_refused::Reason::NotLeader,
-        ForwardRefusal::Overloaded => pb::forward_refused::Reason::Overloaded,
+        ForwardRefusal::Overloaded | ForwardRefusal::TooLarge => {
+            pb::forward_refused::Reason::Overloaded
+        }
         ForwardRefusal::NoSpace => pb::forward_refused::Reason::NoSpace,
         ForwardRefusal::Unsupported => pb::forward_refused::Reason::Unsupported,
     };
@@ -324,6 +326,7 @@ fn forward_refused(refused: &ForwardRefused) -> pb::ForwardRefused {
         incarnation: refused.incarnation,
         attempts: refused.attempts.clone(),
         reason: reason.into(),
+        is_too_large: refused.why == ForwardRefusal::TooLarge,
     }
 }
 

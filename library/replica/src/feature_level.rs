@@ -98,7 +98,9 @@ impl Release {
     pub(crate) fn new<M: StateMachine>(level: FeatureLevel) -> Release {
         let command = M::Command::shape().into();
         let state = M::state_shape().into();
-        let schema = Schema { command, state, has_sessions: M::SESSIONS.is_enabled() };
+        let has_sessions = M::SESSIONS.is_enabled();
+        let session_limits = has_sessions.then_some(M::SESSIONS.1);
+        let schema = Schema { command, state, has_sessions, session_limits };
         Release { level, machine_level: M::FEATURE_LEVEL, schema }
     }
 

@@ -243,8 +243,10 @@ pub struct ForwardRefused {
 pub enum ForwardRefusal {
     /// The receiver no longer leads the write's term, or is transferring its leadership.
     NotLeader,
-    /// The leader has too many uncommitted entries, or the command exceeds the leader's size limit.
+    /// The leader has too many uncommitted entries.
     Overloaded,
+    /// The command exceeds the leader's size limit.
+    TooLarge,
     /// No quorum of members has disk space for the write.
     NoSpace,
     /// The leader cannot decode the command, or finds it invalid. This happens when the sender runs

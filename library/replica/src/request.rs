@@ -68,6 +68,12 @@ pub enum Failure {
     /// Not executed: the command is too large.
     #[error("the command is too large")]
     TooLarge,
+    /// Not executed: the cluster remembers the maximum number of idempotency keys.
+    #[error("too many idempotency keys are in use")]
+    TooManyKeys,
+    /// Not executed: the idempotency key was used for another request.
+    #[error("the idempotency key was used for another request")]
+    KeyReused,
     /// Not executed: no quorum has disk space for the command.
     #[error("no quorum has disk space for the command")]
     NoSpace,
@@ -100,9 +106,9 @@ pub enum Failure {
     /// sequence number.
     #[error("the session has expired, or has already executed a later command")]
     SessionExpired,
-    /// The command is a retry, and was already executed. The output of that execution was not
+    /// The command is a retry, and was already executed. The output of that execution is no longer
     /// stored, or this release cannot decode it.
-    #[error("the command was applied, but its stored output cannot be decoded")]
+    #[error("the command was applied, but its output is no longer available")]
     OutputLost,
 }
 
@@ -114,6 +120,8 @@ impl Failure {
             | Failure::LeaderChanged
             | Failure::TooManyRequests
             | Failure::TooLarge
+            | Failure::TooManyKeys
+            | Failure::KeyReused
             | Failure::NoSpace
             | Failure::Unsupported
             | Failure::Undecodable
@@ -122,6 +130,30 @@ impl Failure {
             Failure::TimedOut
             | Failure::TimedOutLeaderFailed
             | Failure::Interrupted
+            | Failure::SessionExpired
+            | Failure::OutputLost => false,
+        }
+    }
+
+    /// Whether the same request can succeed later, or on another member, without a change to it or
+    /// to the program. A retry of a write that may have been executed also needs a session or an
+    /// idempotency key.
+    pub fn is_retryable(self) -> bool {
+        match self {
+            Failure::NoLeader
+            | Failure::LeaderChanged
+            | Failure::TooManyRequests
+            | Failure::TooManyKeys
+            | Failure::NoSpace
+            | Failure::NotCaughtUp
+            | Failure::Stopped
+            | Failure::TimedOut
+            | Failure::TimedOutLeaderFailed
+            | Failure::Interrupted => true,
+            Failure::TooLarge
+            | Failure::KeyReused
+            | Failure::Unsupported
+            | Failure::Undecodable
             | Failure::SessionExpired
             | Failure::OutputLost => false,
         }

@@ -4,6 +4,8 @@
 //! and terms as ids and fencing tokens. The new cluster therefore continues far above them. Its
 //! cluster time continues from the backup's time, so that timers keep their remaining time.
 
+use std::sync::Arc;
+
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, Index, Payload, Snapshot, Term};
 
@@ -216,6 +218,9 @@ impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
         self.state.cluster.level = level.min(M::FEATURE_LEVEL);
         if level >= M::FEATURE_LEVEL {
             self.state.cluster.schema = Release::new::<M>(FeatureLevel(M::FEATURE_LEVEL)).schema;
+            if let Some(limits) = self.state.cluster.schema.session_limits {
+                Arc::make_mut(&mut self.state.sessions).set_limits(limits, self.snapshot.time);
+            }
         }
         self
     }

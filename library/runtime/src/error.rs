@@ -14,14 +14,16 @@ use tenure_wal::WalError;
 /// An error from a proposal. The variant says whether the command may have been applied.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// The command was not applied, and never will be. It is safe to propose it again.
+    /// The command was not applied, and never will be. It is safe to propose it again, which may
+    /// succeed later or on another member.
     #[error("not executed: {0}")]
     NotExecuted(Failure),
-    /// The command was not applied, because it cannot be decoded or the cluster does not support
-    /// it. A retry fails too, at least until an upgrade raises the cluster's feature level.
+    /// The command was not applied, because of its content. A retry fails too, at least until an
+    /// upgrade raises the cluster's feature level or a limit.
     #[error("not executed: {failure}: {reason}")]
     Rejected {
-        /// The kind of rejection: [`Failure::Unsupported`] or [`Failure::Undecodable`].
+        /// The kind of rejection: [`Failure::Unsupported`], [`Failure::Undecodable`],
+        /// [`Failure::TooLarge`] or [`Failure::KeyReused`].
         failure: Failure,
         /// A description of the problem, with the path of the offending field or variant.
         reason: String,
@@ -45,11 +47,18 @@ impl ProposeError {
 
 impl From<Failure> for ProposeError {
     fn from(failure: Failure) -> ProposeError {
-        if failure.is_certainly_not_executed() {
-            ProposeError::NotExecuted(failure)
-        } else {
-            ProposeError::Unknown(failure)
+        if !failure.is_certainly_not_executed() {
+            return ProposeError::Unknown(failure);
         }
+        if failure.is_retryable() {
+            return ProposeError::NotExecuted(failure);
+        }
+        let reason = match failure {
+            Failure::TooLarge => "see max_command_bytes of this member and of the leader",
+            Failure::KeyReused => "each request needs its own key",
+            _ => "the leader or the cluster's feature level does not accept it",
+        };
+        ProposeError::Rejected { failure, reason: reason.to_owned() }
     }
 }
 

@@ -38,7 +38,7 @@ pub use import::import;
 pub use leader::Leader;
 pub use member::Member;
 pub use options::Options;
-pub use session::{SessionError, SessionId};
+pub use session::{IdempotencyKey, ParseSessionIdError, SessionError, SessionId};
 pub use subscription::{Subscription, Update};
 pub use tenure_net::socket::Connection;
 pub use tenure_net::tls::{TlsOptionNames, TlsProtocol, TlsSettings};

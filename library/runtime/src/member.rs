@@ -112,12 +112,18 @@ impl<M: StateMachine> Member<M> {
         command: M::Command,
         conditions: Conditions,
     ) -> Result<M::Output, ProposeError> {
-        let write = Self::encode(command, conditions);
+        self.propose_encoded(Self::encode(command, conditions)).await
+    }
+
+    pub(crate) async fn propose_encoded(
+        &self,
+        write: EncodedWrite,
+    ) -> Result<M::Output, ProposeError> {
         self.request(|reply| Request::Propose(write, Proposer { reply, guard: None }, None)).await?
     }
 
     /// Encodes a command on the caller's thread, and frees it before the caller waits.
-    fn encode(command: M::Command, conditions: Conditions) -> EncodedWrite {
+    pub(crate) fn encode(command: M::Command, conditions: Conditions) -> EncodedWrite {
         let write = EncodedWrite::new::<M>(&command, conditions);
         drop(command);
         write

@@ -1,11 +1,11 @@
 //! Exactly-once proposals (thesis §6.3).
 
 use std::fmt;
-use std::num::ParseIntError;
 use std::str::FromStr;
 use std::time::Duration;
 
-use tenure_replica::{Conditions, Failure, StateMachine};
+use sha1::{Digest, Sha1};
+use tenure_replica::{Conditions, EncodedWrite, Failure, StateMachine};
 
 use crate::error::ProposeError;
 use crate::member::Member;
@@ -29,13 +29,24 @@ impl fmt::Display for SessionId {
     }
 }
 
-impl FromStr for SessionId {
-    type Err = ParseIntError;
+/// The error for a text that is not a [`SessionId`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("not a session id, which has 40 hexadecimal digits")]
+#[non_exhaustive]
+pub struct ParseSessionIdError;
 
-    fn from_str(text: &str) -> Result<SessionId, ParseIntError> {
-        let (group, id) = text.split_at_checked(8).unwrap_or_default();
-        let group = u32::from_str_radix(group, 16)?;
-        Ok(SessionId { group, id: tenure_replica::SessionId(u128::from_str_radix(id, 16)?) })
+impl FromStr for SessionId {
+    type Err = ParseSessionIdError;
+
+    fn from_str(text: &str) -> Result<SessionId, ParseSessionIdError> {
+        let parse = || {
+            let (group, id) = text.split_at_checked(8)?;
+            let group = u32::from_str_radix(group, 16).ok()?;
+            let id = tenure_replica::SessionId(u128::from_str_radix(id, 16).ok()?);
+            (!id.is_key()).then_some(SessionId { group, id })
+        };
+        let is_complete = text.len() == 40 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        parse().filter(|_| is_complete).ok_or(ParseSessionIdError)
     }
 }
 
@@ -53,39 +64,66 @@ impl<'de> serde::Deserialize<'de> for SessionId {
     }
 }
 
-/// An error from [`Member::propose_once`].
+/// A name that a client has given to one request, such as the HTTP header `Idempotency-Key`: see
+/// [`Member::propose_idempotent`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct IdempotencyKey {
+    hash: u128,
+    fingerprint: u64,
+}
+
+impl IdempotencyKey {
+    /// Creates a key from any bytes. All clients share one namespace, and a key returns its output
+    /// to anybody who knows it. So if clients do not trust each other, include the client's name.
+    pub fn new(key: impl AsRef<[u8]>) -> IdempotencyKey {
+        IdempotencyKey { hash: hash(key.as_ref()), fingerprint: 0 }
+    }
+
+    /// Binds the key to the content of its request, such as the path and the body. The same key
+    /// with another content is then rejected with [`Failure::KeyReused`], instead of getting the
+    /// first output.
+    #[must_use]
+    pub fn for_request(self, content: impl AsRef<[u8]>) -> IdempotencyKey {
+        IdempotencyKey { fingerprint: hash(content.as_ref()) as u64, ..self }
+    }
+}
+
+fn hash(bytes: &[u8]) -> u128 {
+    u128::from_le_bytes(*Sha1::digest(bytes).first_chunk().expect("SHA-1 has 20 bytes"))
+}
+
+/// An error from [`Member::propose_once`] or [`Member::propose_idempotent`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionError {
-    /// The session has expired, or has already executed a higher sequence number. An earlier
-    /// attempt of this command may have been applied.
+    /// The session has expired, was closed, or has already executed a higher sequence number. An
+    /// earlier attempt of this command may have been applied.
     #[error("the session has expired, or has already executed a later command")]
     Expired,
     /// The session was opened in another [Raft group](crate::Groups). Nothing was proposed.
     #[error("the session belongs to another Raft group")]
     OtherGroup,
-    /// The command was applied exactly once, but its output is unavailable: it could not be
-    /// encoded, or this release cannot decode what another one has stored.
-    #[error("the command was applied, but its stored output cannot be decoded")]
+    /// The command was applied exactly once, but its output is unavailable: it has made room for
+    /// [newer outputs](crate::Sessions::max_output_bytes), or cannot be encoded or decoded.
+    #[error("the command was applied, but its output is no longer available")]
     OutputLost,
-    /// This attempt was not applied because of its content: see [`ProposeError::Rejected`].
-    #[error("rejected: {failure}: {reason}")]
-    Rejected {
-        /// The kind of rejection: [`Failure::Unsupported`] or [`Failure::Undecodable`].
-        failure: Failure,
-        /// A description of the problem, with the path of the offending field or variant.
-        reason: String,
-    },
-    /// The attempt failed for a reason that an immediate retry on this member would not fix. The
-    /// command may be retried on any member, with the same session and sequence number.
+    /// The call has failed for a reason that an immediate retry on this member would not fix. The
+    /// variant describes all attempts of this call, but not those of earlier calls.
     #[error(transparent)]
-    Failed(Failure),
+    Failed(ProposeError),
 }
 
-impl<M: StateMachine<Command: Clone>> Member<M> {
+impl SessionError {
+    /// Whether the same call can succeed later, or on another member. It is always safe to repeat.
+    pub fn is_retryable(&self) -> bool {
+        matches!(self, SessionError::Failed(error) if error.failure().is_retryable())
+    }
+}
+
+impl<M: StateMachine> Member<M> {
     /// Opens a session, which can be used on every member. Opening a session costs one linearizable
-    /// read, which is retried like [`Member::propose_once`]. The cluster keeps the 65,536 most
-    /// recently used sessions.
+    /// read, which is retried like [`Member::propose_once`]. A session lasts until it is
+    /// [closed](Self::close_session), or [expires](crate::Sessions::expire_after).
     ///
     /// # Errors
     ///
@@ -131,26 +169,95 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
         sequence: u64,
         command: M::Command,
     ) -> Result<M::Output, SessionError> {
-        const {
-            assert!(M::SESSIONS.is_enabled(), "StateMachine::SESSIONS must be `Sessions::ENABLED`");
-        }
         if session.group != self.group_checksum() {
             return Err(SessionError::OtherGroup);
         }
-        let conditions = Conditions { session: Some((session.id, sequence)), term: None };
+        self.propose_in((session.id, sequence), command).await
+    }
+
+    /// Applies a command once for its `key`, no matter how often, how concurrently or on which
+    /// members this method is called with that key. Every call returns the output of the first.
+    ///
+    /// The cluster remembers a key [for a limited time](crate::Sessions::expire_keys_after), so the
+    /// client must stop its retries before that. The method retries like [`Self::propose_once`].
+    ///
+    /// ```
+    /// # use tenure_runtime::{IdempotencyKey, Member, StateMachine};
+    /// # async fn add<M: StateMachine<Command = u64, Output = u64>>(
+    /// #     a: Member<M>,
+    /// #     b: Member<M>,
+    /// # ) -> Result<(), Box<dyn std::error::Error>> {
+    /// let key = IdempotencyKey::new("order-17");
+    /// let sum = a.propose_idempotent(key, 5).await?;
+    /// assert_eq!(b.propose_idempotent(key, 5).await?, sum);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`SessionError`].
+    pub async fn propose_idempotent(
+        &self,
+        key: IdempotencyKey,
+        command: M::Command,
+    ) -> Result<M::Output, SessionError> {
+        self.propose_in((tenure_replica::SessionId::of_key(key.hash), key.fingerprint), command)
+            .await
+    }
+
+    /// Closes a session, which frees its stored output. Its commands then fail with
+    /// [`SessionError::Expired`]. Closing a session again succeeds. The method retries like
+    /// [`Self::propose_once`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the member stops, or the cluster's feature level has no [limits](crate::Sessions).
+    pub async fn close_session(&self, session: SessionId) -> Result<(), SessionError> {
+        if session.group != self.group_checksum() {
+            return Err(SessionError::OtherGroup);
+        }
+        // The proposal needs the cluster's limits, which a member learns only after its start.
+        let level = || async {
+            let level = self.read_replica(tenure_replica::Replica::feature_level).await?;
+            if level > 0 { Ok(()) } else { Err(Failure::NotCaughtUp) }
+        };
+        retry(level).await.map_err(|it| SessionError::Failed(ProposeError::NotExecuted(it)))?;
+        match self.propose_with_retries(EncodedWrite::close_session(session.id)).await {
+            Ok(_) | Err(SessionError::Expired) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn propose_in(
+        &self,
+        session: (tenure_replica::SessionId, u64),
+        command: M::Command,
+    ) -> Result<M::Output, SessionError> {
+        const {
+            assert!(M::SESSIONS.is_enabled(), "StateMachine::SESSIONS must be `Sessions::ENABLED`");
+        }
+        let write = Self::encode(command, Conditions { session: Some(session), term: None });
+        self.propose_with_retries(write).await
+    }
+
+    async fn propose_with_retries(&self, write: EncodedWrite) -> Result<M::Output, SessionError> {
+        let mut may_be_applied = false;
         loop {
-            let failure = match self.propose_if(command.clone(), conditions).await {
+            let error = match self.propose_encoded(write.clone()).await {
                 Ok(output) => return Ok(output),
-                Err(ProposeError::Rejected { failure, reason }) => {
-                    return Err(SessionError::Rejected { failure, reason });
-                }
-                Err(error) => error.failure(),
+                Err(error) => error,
             };
-            match failure {
+            may_be_applied |= matches!(error, ProposeError::Unknown(_));
+            match error.failure() {
                 Failure::SessionExpired => return Err(SessionError::Expired),
                 Failure::OutputLost => return Err(SessionError::OutputLost),
                 failure if is_transient(failure) => tokio::time::sleep(BACKOFF).await,
-                failure => return Err(SessionError::Failed(failure)),
+                // A key that another request has taken has kept out the earlier attempts too.
+                failure if may_be_applied && failure != Failure::KeyReused => {
+                    return Err(SessionError::Failed(ProposeError::Unknown(failure)));
+                }
+                _ => return Err(SessionError::Failed(error)),
             }
         }
     }

@@ -591,6 +591,9 @@ pub struct ForwardRefused {
     pub attempts: ::prost::alloc::vec::Vec<u64>,
     #[prost(enumeration = "forward_refused::Reason", tag = "4")]
     pub reason: i32,
+    /// Refines OVERLOADED, because version 0.1 rejects an unknown reason.
+    #[prost(bool, tag = "5")]
+    pub is_too_large: bool,
 }
 /// Nested message and enum types in `ForwardRefused`.
 pub mod forward_refused {

@@ -253,6 +253,7 @@ fn any_forwarding() -> impl Strategy<Value = PeerMessage> {
     let why = prop_oneof![
         Just(ForwardRefusal::NotLeader),
         Just(ForwardRefusal::Overloaded),
+        Just(ForwardRefusal::TooLarge),
         Just(ForwardRefusal::NoSpace),
         Just(ForwardRefusal::Unsupported)
     ];

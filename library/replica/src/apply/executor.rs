@@ -134,13 +134,19 @@ impl<M: StateMachine> Executor<'_, M> {
             is_replay,
             ..Context::default()
         };
+        while let Some(expired) = self.sessions.first_expired(entry.time) {
+            Arc::make_mut(self.sessions).evict(expired);
+        }
         let output = name_index_in_panic(index, || match body {
             Some(Body::Machine(command)) => {
                 self.execute(&mut context, &command, Conditions::from_entry(entry))
             }
             body => {
-                self.change(&mut context, body.and_then(Body::into_cluster_command), removed)?;
-                Ok(None)
+                let command = body.and_then(Body::into_cluster_command);
+                // Such an entry has no output of the state machine to respond with.
+                let is_close = matches!(command, Some(ClusterCommand::CloseSession(_)));
+                self.change(&mut context, command, removed)?;
+                Ok(is_close.then_some(Err(Failure::SessionExpired)))
             }
         })?;
         self.effects.collect(&mut context);
@@ -202,6 +208,13 @@ impl<M: StateMachine> Executor<'_, M> {
                         Some(output.ok_or(Failure::OutputLost))
                     }
                     Seen::Expired => Some(Err(Failure::SessionExpired)),
+                    Seen::OtherRequest => Some(Err(Failure::KeyReused)),
+                    Seen::Full => Some(Err(Failure::TooManyKeys)),
+                    // The first leader is about to set the limits.
+                    Seen::KeysUnsupported if self.cluster.level == 0 => {
+                        Some(Err(Failure::NotCaughtUp))
+                    }
+                    Seen::KeysUnsupported => Some(Err(Failure::Unsupported)),
                 }
             }
         };
@@ -214,7 +227,7 @@ impl<M: StateMachine> Executor<'_, M> {
         context.is_awaited |= session.is_some();
         let is_new = !self.has_stored(context.index);
         let output = is_new.then(|| self.target.apply(context, command)).transpose()?;
-        if let Some(((id, sequence), codec)) = session {
+        if let Some((session, codec)) = session {
             let mut buffer = Vec::new();
             let encoded = match &output {
                 Some(output) => {
@@ -225,7 +238,7 @@ impl<M: StateMachine> Executor<'_, M> {
             if let Some(bytes) = encoded.as_ref().filter(|_| M::HAS_DATABASE && is_new) {
                 self.database.store_output(context.index, bytes);
             }
-            Arc::make_mut(self.sessions).record(id, sequence, context.index, encoded);
+            Arc::make_mut(self.sessions).record(session, (context.index, context.time), encoded);
         }
         Ok(output.map(Ok))
     }
@@ -244,6 +257,9 @@ impl<M: StateMachine> Executor<'_, M> {
                 if level > self.cluster.level {
                     if !self.has_stored(context.index) && level <= M::FEATURE_LEVEL {
                         self.upgrade(context, level, &schema)?;
+                    }
+                    if let Some(limits) = schema.session_limits {
+                        Arc::make_mut(self.sessions).set_limits(limits, context.time);
                     }
                     (self.cluster.level, self.cluster.schema) = (level, schema);
                 }
@@ -265,6 +281,10 @@ impl<M: StateMachine> Executor<'_, M> {
                         Inheritance::Unconfirmed { data_hash, last }
                     };
                 }
+                ClusterEvent::NoOp
+            }
+            Some(ClusterCommand::CloseSession(id)) => {
+                Arc::make_mut(self.sessions).close(id, context.index, context.time);
                 ClusterEvent::NoOp
             }
             Some(ClusterCommand::Confirm) => {

@@ -203,8 +203,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
                 self.begin_part::<M>()?;
             let is_new = since.is_none() || applied_index > state.applied_index;
             let is_needed = is_new && !M::HAS_DATABASE;
-            let sessions =
-                if has_sessions { SessionTable::load(self) } else { Ok(SessionTable::default()) };
+            let empty = SessionTable::new(cluster.schema.session_limits);
+            let sessions = if has_sessions { empty.load(self) } else { Ok(empty) };
             if is_new {
                 // Set before the machine loads, because the feature level may explain a failure.
                 state.cluster = cluster;

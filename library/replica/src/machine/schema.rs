@@ -28,6 +28,11 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 
+use super::sessions::SessionLimits;
+
+/// The first byte of a schema whose sessions have limits. Without limits it is 1.
+const HAS_LIMITS: u8 = 2;
+
 /// The maximum nesting depth to which the structure of a serde type is recorded.
 const MAX_DEPTH: usize = 32;
 
@@ -88,6 +93,8 @@ pub(crate) struct Schema {
     pub(crate) command: Arc<Shape>,
     pub(crate) state: Arc<Shape>,
     pub(crate) has_sessions: bool,
+    /// `None` without sessions, and in a level that version 0.1 has set.
+    pub(crate) session_limits: Option<SessionLimits>,
 }
 
 impl Schema {
@@ -124,6 +131,11 @@ impl Schema {
             }
             _ => {}
         }
+        if older.session_limits.is_some_and(|it| Some(it) != self.session_limits)
+            && !is_higher_level
+        {
+            return Err("the limits of sessions have changed: raise FEATURE_LEVEL".to_owned());
+        }
         self.command.check_extends(&older.command, "Command", is_higher_level)?;
         self.state.check_extends(&older.state, "Self", is_higher_level)
     }
@@ -136,17 +148,23 @@ impl Schema {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.push(self.has_sessions.into());
+        out.push(if self.session_limits.is_some() { HAS_LIMITS } else { self.has_sessions.into() });
+        if let Some(limits) = self.session_limits {
+            limits.encode(out);
+        }
         self.command.encode(out);
         self.state.encode(out);
     }
 
     pub(crate) fn decode(input: &mut &[u8]) -> Option<Schema> {
-        let has_sessions = input.try_get_u8().ok()? != 0;
+        let sessions = input.try_get_u8().ok()?;
+        let session_limits =
+            if sessions == HAS_LIMITS { Some(SessionLimits::decode(input)?) } else { None };
         Some(Schema {
             command: Shape::decode(input, 0)?.into(),
             state: Shape::decode(input, 0)?.into(),
-            has_sessions,
+            has_sessions: sessions != 0,
+            session_limits,
         })
     }
 }

@@ -4,26 +4,35 @@
 //! that was committed before that command was proposed, so the table can distinguish a new session
 //! from an expired one.
 //!
-//! ```text
-//! table = expired_below:8 count:8 (id:16 used_at:8 sequence:8 length:8 output)…
-//!         numbers are little endian; a length of 2^64 - 1 means that there is no output
-//! ```
+//! An idempotency key is a session with one command. Its client has chosen it, so an unknown key is
+//! always new. A key is therefore never evicted before its time.
 
-use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+mod table;
 
-use bytes::Bytes;
+use std::time::Duration;
+use std::{fmt, io};
+
+use bytes::{Buf, BufMut, Bytes};
 use tenure_raft::Index;
 
+pub(crate) use self::table::{Seen, SessionTable};
 use super::codec::Codec;
 
-/// The maximum number of sessions. Beyond it, the least recently used session expires.
-const MAX_SESSIONS: usize = 1 << 16;
-const NO_OUTPUT: u64 = u64::MAX;
-
-/// The choice of whether a state machine with the output type `O` has client sessions: see
-/// [`StateMachine::SESSIONS`](crate::StateMachine::SESSIONS).
-pub struct Sessions<O>(pub(crate) Option<OutputCodec<O>>);
+/// The choice of whether a state machine with the output type `O` has client sessions and
+/// idempotency keys, and their limits: see [`StateMachine::SESSIONS`](crate::StateMachine::SESSIONS).
+///
+/// ```
+/// # use std::time::Duration;
+/// # use tenure_replica::Sessions;
+/// const SESSIONS: Sessions<u64> = Sessions::ENABLED.expire_keys_after(Duration::from_secs(3600));
+/// ```
+///
+/// The limits decide results, so they are part of a [feature
+/// level](crate::StateMachine::FEATURE_LEVEL): a release that changes one must raise the level. A
+/// cluster that was created with version 0.1 has no limits and no keys until its level rises.
+///
+/// Each checkpoint contains 48 bytes for each session and key, and the stored outputs.
+pub struct Sessions<O>(pub(crate) Option<OutputCodec<O>>, pub(crate) SessionLimits);
 
 /// The functions that encode and decode the outputs which sessions store.
 pub(crate) struct OutputCodec<O> {
@@ -31,26 +40,108 @@ pub(crate) struct OutputCodec<O> {
     pub(crate) decode: fn(&Bytes) -> io::Result<O>,
 }
 
+/// The replicated limits of the session table.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct SessionLimits {
+    session_expiry_us: u64,
+    key_expiry_us: u64,
+    max_keys: u64,
+    max_output_bytes: u64,
+}
+
+impl SessionLimits {
+    const DEFAULT: SessionLimits = SessionLimits {
+        session_expiry_us: micros(Duration::from_hours(24)),
+        key_expiry_us: micros(Duration::from_mins(10)),
+        max_keys: 1 << 20,
+        max_output_bytes: 8 << 20,
+    };
+
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.session_expiry_us);
+        out.put_u64_le(self.key_expiry_us);
+        out.put_u64_le(self.max_keys);
+        out.put_u64_le(self.max_output_bytes);
+    }
+
+    pub(crate) fn decode(input: &mut &[u8]) -> Option<SessionLimits> {
+        Some(SessionLimits {
+            session_expiry_us: input.try_get_u64_le().ok()?,
+            key_expiry_us: input.try_get_u64_le().ok()?,
+            max_keys: input.try_get_u64_le().ok()?,
+            max_output_bytes: input.try_get_u64_le().ok()?,
+        })
+    }
+}
+
+const fn micros(duration: Duration) -> u64 {
+    if duration.as_micros() > u64::MAX as u128 { u64::MAX } else { duration.as_micros() as u64 }
+}
+
 impl<O> Sessions<O> {
     /// No sessions.
-    pub const DISABLED: Self = Sessions(None);
+    pub const DISABLED: Self = Sessions(None, SessionLimits::DEFAULT);
 
     /// Whether the state machine has sessions.
     pub const fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
+
+    /// Sets the cluster time after its last command at which a session expires; 24 hours by
+    /// default. Beyond 65,536 sessions, the least recently used one expires earlier.
+    #[must_use]
+    pub const fn expire_after(mut self, duration: Duration) -> Self {
+        self.1.session_expiry_us = micros(duration);
+        self
+    }
+
+    /// Sets the cluster time for which an idempotency key is remembered; 10 minutes by default. A
+    /// later retry is applied again.
+    #[must_use]
+    pub const fn expire_keys_after(mut self, duration: Duration) -> Self {
+        self.1.key_expiry_us = micros(duration);
+        self
+    }
+
+    /// Sets the maximum number of remembered idempotency keys; 1,048,576 by default. Commands with
+    /// further keys fail with [`Failure::TooManyKeys`](crate::Failure::TooManyKeys).
+    #[must_use]
+    pub const fn max_keys(mut self, count: u64) -> Self {
+        self.1.max_keys = count;
+        self
+    }
+
+    /// Sets the maximum total size of the stored outputs, apart from the newest; 8 MiB by default.
+    /// Beyond it, the oldest outputs are dropped. A retry of their commands is still not applied,
+    /// but fails with [`Failure::OutputLost`](crate::Failure::OutputLost).
+    #[must_use]
+    pub const fn max_output_bytes(mut self, bytes: u64) -> Self {
+        self.1.max_output_bytes = bytes;
+        self
+    }
 }
 
 impl<O: Codec> Sessions<O> {
-    /// Sessions, each of which stores the encoded output of its last command.
-    pub const ENABLED: Self =
-        Sessions(Some(OutputCodec { encode: O::encode, decode: O::decode_output }));
+    /// Sessions and idempotency keys, each of which stores the encoded output of its last command.
+    pub const ENABLED: Self = Sessions(
+        Some(OutputCodec { encode: O::encode, decode: O::decode_output }),
+        SessionLimits::DEFAULT,
+    );
+}
+
+impl<O> fmt::Debug for Sessions<O> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Sessions").field(&self.is_enabled().then_some(self.1)).finish()
+    }
 }
 
 /// The id of a client session, valid on every member. The high 64 bits are the log index at which
-/// the session was opened, and the low 64 bits are random.
+/// the session was opened, and the low 64 bits are random. If the highest bit is set, the other
+/// bits are the hash of an idempotency key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SessionId(pub u128);
+
+const KEY_BIT: u128 = 1 << 127;
 
 impl SessionId {
     /// Creates the id of a new session from a committed index and a random number.
@@ -59,154 +150,18 @@ impl SessionId {
         SessionId(u128::from(applied.0) << 64 | u128::from(random))
     }
 
+    /// Returns the id that stands for the idempotency key with this hash. Its sequence number is a
+    /// fingerprint of the request.
+    pub fn of_key(hash: u128) -> SessionId {
+        SessionId(hash | KEY_BIT)
+    }
+
+    /// Whether the id stands for an idempotency key.
+    pub fn is_key(self) -> bool {
+        self.0 & KEY_BIT != 0
+    }
+
     fn opened_at(self) -> u64 {
         (self.0 >> 64) as u64
-    }
-}
-
-/// The session table: the sequence number and output of the last command of each session.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct SessionTable {
-    by_id: BTreeMap<SessionId, Session>,
-    /// The session ids by the index of their last command, for evicting the least recently used
-    /// session.
-    by_use: BTreeMap<u64, SessionId>,
-    /// A log index such that every expired session was opened below it. A session that is not in
-    /// the table counts as expired if its id shows that it was opened below this index.
-    expired_below: u64,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct Session {
-    used_at: u64,
-    sequence: u64,
-    output: Option<Bytes>,
-}
-
-/// The result of looking up a command in the session table.
-#[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Seen<'a> {
-    New,
-    /// The command was already applied. The stored output is `None` if it could not be encoded.
-    Applied(Option<&'a Bytes>),
-    /// The session has expired, or has moved on to a later command. The command may have been
-    /// applied before, and must not be applied now.
-    Expired,
-}
-
-impl SessionTable {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
-    }
-
-    /// Looks up whether the command with this session id and sequence number was already applied.
-    /// `index` is the index of the entry that carries it now.
-    pub(crate) fn seen(&self, id: SessionId, sequence: u64, index: Index) -> Seen<'_> {
-        match self.by_id.get(&id) {
-            Some(last) if last.sequence == sequence => Seen::Applied(last.output.as_ref()),
-            Some(last) if last.sequence < sequence => Seen::New,
-            // An id with a future index is forged. If it were accepted, its expiry would make all
-            // new sessions look expired too.
-            None if (self.expired_below..index.0).contains(&id.opened_at()) => Seen::New,
-            Some(_) | None => Seen::Expired,
-        }
-    }
-
-    /// Records the command at `index` as the last command of its session. Evicts the least recently
-    /// used session if the table is full.
-    pub(crate) fn record(
-        &mut self,
-        id: SessionId,
-        sequence: u64,
-        index: Index,
-        output: Option<Bytes>,
-    ) {
-        self.by_use.insert(index.0, id);
-        if let Some(before) = self.by_id.insert(id, Session { used_at: index.0, sequence, output })
-        {
-            self.by_use.remove(&before.used_at);
-        }
-        if self.by_id.len() > MAX_SESSIONS
-            && let Some((_, oldest)) = self.by_use.pop_first()
-        {
-            self.by_id.remove(&oldest);
-            self.expired_below = self.expired_below.max(oldest.opened_at() + 1);
-        }
-    }
-
-    pub(crate) fn save(&self, out: &mut dyn Write) -> io::Result<()> {
-        out.write_all(&self.expired_below.to_le_bytes())?;
-        out.write_all(&(self.by_id.len() as u64).to_le_bytes())?;
-        for (id, Session { used_at, sequence, output }) in &self.by_id {
-            let length = output.as_ref().map_or(NO_OUTPUT, |output| output.len() as u64);
-            for number in [id.0 as u64, id.opened_at(), *used_at, *sequence, length] {
-                out.write_all(&number.to_le_bytes())?;
-            }
-            out.write_all(output.as_deref().unwrap_or_default())?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn load(input: &mut dyn Read) -> io::Result<SessionTable> {
-        fn number(input: &mut dyn Read) -> io::Result<u64> {
-            let mut bytes = [0; 8];
-            input.read_exact(&mut bytes).map(|()| u64::from_le_bytes(bytes))
-        }
-        let mut sessions =
-            SessionTable { expired_below: number(input)?, ..SessionTable::default() };
-        for _ in 0..number(input)? {
-            let random = number(input)?;
-            let opened_at = number(input)?;
-            let used_at = number(input)?;
-            let sequence = number(input)?;
-            let length = number(input)?;
-            let mut output = Vec::new();
-            let output = (length != NO_OUTPUT)
-                .then(|| input.take(length).read_to_end(&mut output).map(|_| output.into()))
-                .transpose()?;
-            sessions.record(
-                SessionId::new(Index(opened_at), random),
-                sequence,
-                Index(used_at),
-                output,
-            );
-        }
-        Ok(sessions)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_least_recently_used_session_expires_and_is_not_taken_for_a_new_one() {
-        let mut sessions = SessionTable::default();
-        let limit = MAX_SESSIONS as u64;
-        let id = |opened_at| SessionId::new(Index(opened_at), 7);
-        let output = Bytes::from_static(b"output");
-        for (opened_at, index) in
-            (1..=limit).map(|at| (at, at + 1)).chain([(1, limit + 2), (limit + 2, limit + 3)])
-        {
-            sessions.record(
-                id(opened_at),
-                5,
-                Index(index),
-                (opened_at != 3).then(|| output.clone()),
-            );
-        }
-        let seen = |opened_at, sequence| sessions.seen(id(opened_at), sequence, Index(limit + 9));
-        assert_eq!(
-            [seen(1, 4), seen(1, 5), seen(1, 6)],
-            [Seen::Expired, Seen::Applied(Some(&output)), Seen::New]
-        );
-        assert_eq!(
-            [seen(2, 5), seen(2, 6), seen(3, 5)],
-            [Seen::Expired, Seen::Expired, Seen::Applied(None)]
-        );
-        assert_eq!([seen(limit + 8, 0), seen(limit + 9, 0)], [Seen::New, Seen::Expired]);
-        let mut bytes = Vec::new();
-        sessions.save(&mut bytes).expect("it is saved");
-        assert!(SessionTable::load(&mut &bytes[..]).expect("it is loaded") == sessions);
     }
 }

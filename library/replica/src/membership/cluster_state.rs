@@ -15,6 +15,7 @@
 //!         | 4 confirmed:1 hash:8 data:8         settle
 //!         | 5                                   confirm
 //!         | 6                                   an unknown entry of the predecessor
+//!         | 7 id:16                             close a session
 //! ```
 
 use std::sync::Arc;
@@ -23,8 +24,8 @@ use bytes::{Buf, BufMut};
 use tenure_raft::{Entry, EntryId, Index, NodeId, Term};
 
 use crate::identity::{HistoryId, LogDigest};
-use crate::machine::StateMachine;
 use crate::machine::schema::{Schema, Shape};
+use crate::machine::{SessionId, StateMachine};
 
 /// The maximum length of the lists of removed and of diverged members.
 ///
@@ -77,8 +78,8 @@ const UNCONFIRMED: u8 = 4;
 const HAS_SCHEMA: u8 = 8;
 const HAS_LOG_DIGEST: u8 = 16;
 
-/// A command that changes the cluster state. Leaders propose these commands themselves, not for
-/// clients.
+/// A command that changes the cluster state. Leaders propose these commands themselves; only
+/// `CloseSession` comes from a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ClusterCommand {
     /// Raises the cluster's feature level, and sets its schema. The first such command also sets
@@ -103,6 +104,8 @@ pub(crate) enum ClusterCommand {
     /// A placeholder for an entry of a migrated cluster's log that only etcd can execute. A member
     /// needs a snapshot to get past it.
     Unknown,
+    /// Closes a client session. Version 0.1 cannot execute it.
+    CloseSession(SessionId),
 }
 
 impl ClusterState {
@@ -275,6 +278,10 @@ impl ClusterCommand {
             }
             ClusterCommand::Confirm => out.push(5),
             ClusterCommand::Unknown => out.push(6),
+            ClusterCommand::CloseSession(id) => {
+                out.push(7);
+                out.put_u128_le(id.0);
+            }
         }
     }
 
@@ -302,6 +309,9 @@ impl ClusterCommand {
             }
             [5] => Some(ClusterCommand::Confirm),
             [6] => Some(ClusterCommand::Unknown),
+            [7, id @ ..] => Some(ClusterCommand::CloseSession(SessionId(u128::from_le_bytes(
+                id.try_into().ok()?,
+            )))),
             _ => None,
         }
     }

@@ -1,11 +1,18 @@
 //! A client's write in its encoding for the log, which any thread can produce.
 
+use std::num::NonZeroU64;
+
 use bytes::Bytes;
 use tenure_raft::{NodeId, Term};
 
 use super::command::{self, Body, Conditions, ProposalId};
 use crate::FeatureLevel;
-use crate::machine::StateMachine;
+use crate::machine::{SessionId, StateMachine};
+use crate::membership::cluster_state::ClusterCommand;
+
+/// A placeholder. The real id is filled in each time that a write is submitted to a leader.
+const NO_ID: ProposalId =
+    ProposalId { member: NodeId(NonZeroU64::MIN), incarnation: 0, attempt: 0 };
 
 /// An encoded command, for [`Replica::propose_encoded`](crate::Replica::propose_encoded).
 ///
@@ -26,15 +33,24 @@ impl EncodedWrite {
     /// Encodes a command that is to be executed only if `conditions` hold. If that fails, so does
     /// its proposal, with [`Failure::Undecodable`](crate::Failure::Undecodable).
     pub fn new<M: StateMachine>(command: &M::Command, conditions: Conditions) -> EncodedWrite {
-        // The real id is filled in each time that the write is submitted to a leader.
-        let member = NodeId::new(1).expect("it is not zero");
-        let id = ProposalId { member, incarnation: 0, attempt: 0 };
         EncodedWrite {
-            payload: command::try_encode::<M>(id, command, conditions),
+            payload: command::try_encode::<M>(NO_ID, command, conditions),
             term: conditions.term,
             level: command::level_of::<M>(command),
             needs_space: M::needs_space(command),
             is_urgent: M::is_urgent(command),
+        }
+    }
+
+    /// Returns the write that closes a session. Once it is applied, its response is
+    /// [`Failure::SessionExpired`](crate::Failure::SessionExpired).
+    pub fn close_session(id: SessionId) -> EncodedWrite {
+        EncodedWrite {
+            payload: Ok(command::encode_for_cluster(NO_ID, ClusterCommand::CloseSession(id))),
+            term: None,
+            level: FeatureLevel(0),
+            needs_space: false,
+            is_urgent: false,
         }
     }
 
@@ -46,7 +62,7 @@ impl EncodedWrite {
             (_, Body::Machine(command)) => {
                 Some(EncodedWrite::new::<M>(&M::without_space(&command)?, conditions))
             }
-            (_, Body::Cluster(_)) => unreachable!("a client's write is for the state machine"),
+            (_, Body::Cluster(_)) => None,
         }
     }
 }

@@ -39,6 +39,13 @@ impl ProposalRules {
         let (_, conditions) = command::decode_header(&command, self.allowed_level)
             .map_err(|error| error.to_string())?;
         let ClusterState { level, schema, .. } = cluster;
+        if command::command_bytes(&command).is_none() {
+            // The write closes a session. Once there are limits, no member runs version 0.1.
+            return schema
+                .session_limits
+                .map(|_| command)
+                .ok_or_else(|| "closing is new".to_owned());
+        }
         if *level == 0 || *level >= M::FEATURE_LEVEL {
             return Ok(command);
         }

@@ -30,8 +30,8 @@ use tenure_replica::identity::IdentityFault;
 use tenure_replica::invariants::{self, Summary};
 use tenure_replica::takeover::{self, Settlement};
 use tenure_replica::{
-    ApplyError, ChangeApplied, ChangeFailure, Halt, Job, LogDone, LogJob, Notice, OptionNames,
-    Replica, Reply, RequestId, StateMachine,
+    ApplyError, ChangeApplied, ChangeFailure, Failure, Halt, Job, LogDone, LogJob, Notice,
+    OptionNames, Replica, Reply, RequestId, StateMachine,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -374,7 +374,11 @@ impl<M: StateMachine> EventLoop<M> {
         reply: Reply<M::Output>,
     ) -> Option<Response<M::Output>> {
         let Metrics { proposals_failed, reads_failed, .. } = &self.context.metrics;
-        if matches!(reply, Reply::Write(Err(_)) | Reply::Change(Err(ChangeFailure::Failed(_)))) {
+        // That is also the response to closing a session.
+        let is_end_of_session = matches!(reply, Reply::Write(Err(Failure::SessionExpired)));
+        if !is_end_of_session
+            && matches!(reply, Reply::Write(Err(_)) | Reply::Change(Err(ChangeFailure::Failed(_))))
+        {
             proposals_failed.inc();
         } else if matches!(reply, Reply::Read(Err(_))) {
             reads_failed.inc();

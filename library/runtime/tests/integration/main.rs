@@ -16,6 +16,7 @@ mod placement;
 mod proposals;
 mod relays;
 mod serde_types;
+mod sessions;
 mod shared_links;
 mod storage;
 mod tasks;

@@ -12,6 +12,7 @@ use crate::FeatureLevel;
 use crate::apply::Outcome;
 use crate::disk_space::DiskSpace;
 use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterCommand;
 use crate::message::{
     Forward, ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
     PeerMessage,
@@ -134,9 +135,8 @@ impl ForwardedWrites {
             }
             Some(Err(ProposeError::NotLeader { .. } | ProposeError::TransferInProgress { .. }))
             | None => ForwardRefusal::NotLeader,
-            Some(Err(ProposeError::TooManyUncommitted { .. } | ProposeError::TooLarge { .. })) => {
-                ForwardRefusal::Overloaded
-            }
+            Some(Err(ProposeError::TooManyUncommitted { .. })) => ForwardRefusal::Overloaded,
+            Some(Err(ProposeError::TooLarge { .. })) => ForwardRefusal::TooLarge,
         };
         self.dedup.refuse(member, attempt, why);
         Some(why)
@@ -199,6 +199,7 @@ fn validate_forwarded<M: StateMachine>(
                 && M::without_space(&decoded).is_none();
             is_refused.then_some(ForwardRefusal::NoSpace)
         }
+        Ok((_, Body::Cluster(ClusterCommand::CloseSession(_)))) if M::SESSIONS.is_enabled() => None,
         Ok(_) | Err(_) => Some(ForwardRefusal::Unsupported),
     }
 }
@@ -215,6 +216,7 @@ fn refuse_forwards<M: StateMachine>(
     let reasons = [
         ForwardRefusal::NotLeader,
         ForwardRefusal::Overloaded,
+        ForwardRefusal::TooLarge,
         ForwardRefusal::NoSpace,
         ForwardRefusal::Unsupported,
     ];

@@ -288,6 +288,7 @@ impl Writes {
                 ForwardRefusal::Overloaded => {
                     self.fail_attempt(shared, attempt, Failure::TooManyRequests);
                 }
+                ForwardRefusal::TooLarge => self.fail_attempt(shared, attempt, Failure::TooLarge),
                 ForwardRefusal::NoSpace => self.fail_attempt(shared, attempt, Failure::NoSpace),
                 ForwardRefusal::Unsupported => {
                     self.fail_attempt(shared, attempt, Failure::Unsupported);
