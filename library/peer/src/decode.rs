@@ -116,6 +116,7 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::MembersRequest(request) => Frame::MembersRequest {
             versions: Versions { oldest: request.oldest_version, newest: request.newest_version },
             is_read_replica: request.is_read_replica,
+            lost_member: NodeId::new(request.lost_member),
         },
         pb::frame::Body::Members(members) => Frame::Members(parse_members(members)?),
         pb::frame::Body::ChangeMembers(asked) => {

@@ -119,15 +119,17 @@ fn repair(message: &Repair) -> pb::Repair {
 pub fn encode_members_request(
     versions: crate::Versions,
     is_read_replica: bool,
+    lost_member: Option<NodeId>,
     out: &mut BytesMut,
 ) {
     let request = pb::MembersRequest {
         oldest_version: versions.oldest,
         newest_version: versions.newest,
         is_read_replica,
+        lost_member: lost_member.map_or(0, NodeId::as_u64),
     };
     let result = put_frame(pb::frame::Body::MembersRequest(request), MAX_HANDSHAKE_BYTES, out);
-    assert!(result.is_ok(), "two numbers and a flag are short");
+    assert!(result.is_ok(), "three numbers and a flag are short");
 }
 
 /// Appends the response to a request for the member list to `out`, as one frame. Fails if the frame

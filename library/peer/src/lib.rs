@@ -85,6 +85,8 @@ pub enum Frame {
         versions: Versions,
         /// Whether the sender is a running read replica that looks for a leader.
         is_read_replica: bool,
+        /// The member whose data the sender has lost, if it asks for a replacement.
+        lost_member: Option<NodeId>,
     },
     /// The response to a request for the member list.
     Members(Members),

@@ -78,8 +78,9 @@ proptest! {
         encode_members(&members, &mut out).expect("it is short");
         prop_assert_eq!(decode_frame(only_frame(&out)), Ok(Frame::Members(members)));
         out.clear();
-        encode_members_request(versions, true, &mut out);
-        let request = Frame::MembersRequest { versions, is_read_replica: true };
+        let lost_member = NodeId::new(7);
+        encode_members_request(versions, true, lost_member, &mut out);
+        let request = Frame::MembersRequest { versions, is_read_replica: true, lost_member };
         prop_assert_eq!(decode_frame(only_frame(&out)), Ok(request));
     }
 

@@ -11,7 +11,7 @@ use tenure_raft::{Configuration, Entry, EntryId, Index, Payload, Snapshot, Term}
 
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::database::IMPORT_INDEX;
-use crate::feature_level::{FeatureLevel, Release};
+use crate::feature_level::{FeatureLevel, Incompatible, Release};
 use crate::identity::first_after;
 use crate::machine::StateMachine;
 use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
@@ -210,6 +210,39 @@ impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
             EntryId { index: IMPORT_INDEX, ..first_after(EntryId::new(Index(0), term)) };
         let snapshot = Snapshot { last_included, ..Snapshot::default() };
         Ok(FirstCheckpoint { checkpoints, state, snapshot })
+    }
+
+    /// Continues from the database of a cluster whose logs are lost, with the guarantees of a
+    /// restore. `id` identifies the state in the database. The state has `feature_level` unless its
+    /// receipts name a level.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be opened or already has a checkpoint, if the database has no
+    /// verified state of a cluster, or if this release is too old for it.
+    pub fn adopt(
+        checkpoint_disk: D,
+        machine: M,
+        id: u64,
+        feature_level: u8,
+    ) -> Result<Self, RecoveryError>
+    where
+        M: crate::Database,
+    {
+        let mut state = State::new(machine, Index(0));
+        let checkpoints = open_empty(checkpoint_disk, &mut state)?;
+        let (last_included, details) = state.database.adopt(&mut state.machine, id)?;
+        let own = FeatureLevel::of::<M>(false);
+        let cluster = FeatureLevel(details.feature_level);
+        if cluster > own {
+            return Err(Incompatible::TooOld { cluster, own }.into());
+        }
+        state.applied_index = last_included.index;
+        // The sessions are lost, and the database may contain any of their commands.
+        Arc::make_mut(&mut state.sessions).expire_below(last_included.index);
+        let snapshot = Snapshot { last_included, time: details.time, ..Snapshot::default() };
+        let level = if details.feature_level == 0 { feature_level } else { details.feature_level };
+        Ok(FirstCheckpoint { checkpoints, state, snapshot }.at_feature_level(level))
     }
 
     /// Declares that the imported state has had the upgrades up to `level`, or up to the machine's

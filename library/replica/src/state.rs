@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use tenure_raft::{Index, NodeId};
+use tenure_raft::{Index, NodeId, Time};
 
 use crate::database::{DatabaseError, Ledger};
 use crate::identity::HistoryId;
@@ -80,6 +80,11 @@ impl<M: StateMachine> State<M> {
         &self.machine
     }
 
+    /// Returns the state machine, and drops the replica's metadata.
+    pub fn into_machine(self) -> M {
+        self.machine
+    }
+
     /// Whether the state was imported from etcd, and has not been compared with the other members'
     /// states yet.
     pub(crate) fn is_unsettled(&self) -> bool {
@@ -145,6 +150,7 @@ pub(crate) enum Slot<M> {
     Present(State<M>),
     /// The state is lent to a worker. The fields are copies from the moment when it was lent.
     Lent {
+        since: Time,
         cluster: ClusterState,
         size_bytes: u64,
         snapshot_bytes: u64,
@@ -162,6 +168,11 @@ impl<M: StateMachine> Slot<M> {
 
     pub(crate) fn machine(&self) -> Option<&M> {
         self.state().map(State::machine)
+    }
+
+    /// The time at which a worker got the state; `None` if the state is present.
+    pub(crate) fn lent_since(&self) -> Option<Time> {
+        if let Slot::Lent { since, .. } = self { Some(*since) } else { None }
     }
 
     pub(crate) fn cluster(&self) -> &ClusterState {
@@ -192,7 +203,7 @@ impl<M: StateMachine> Slot<M> {
 
     /// Returns a state for a worker thread: a copy if the machine implements `fork`, otherwise the
     /// state itself. Returns `None` if a worker already has the state itself.
-    pub(crate) fn lend(&mut self) -> Option<Box<State<M>>> {
+    pub(crate) fn lend(&mut self, now: Time) -> Option<Box<State<M>>> {
         let state = self.state()?;
         let cluster = state.cluster.clone();
         let applied_index = state.applied_index;
@@ -209,6 +220,7 @@ impl<M: StateMachine> Slot<M> {
             }));
         }
         let lent = Slot::Lent {
+            since: now,
             cluster,
             size_bytes: self.size_bytes(),
             snapshot_bytes: self.snapshot_bytes(),

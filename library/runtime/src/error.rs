@@ -177,6 +177,16 @@ pub enum StartError {
         /// The directory that is not empty: the data directory, or the log directory.
         data_dir: PathBuf,
     },
+    /// The data directory is new, and the options name no other member.
+    #[error(
+        "{data_dir} has no member's data. If that data is lost, list the other members in \
+         Options::initial_cluster, and replace this member. To create a new, empty cluster of one, \
+         set Options::bootstrap_alone for this start only"
+    )]
+    NotBootstrapped {
+        /// The data directory.
+        data_dir: PathBuf,
+    },
     /// A restore into the directory was started, but did not finish.
     #[error(
         "the restore of a snapshot into {data_dir} is incomplete: delete that directory, and \

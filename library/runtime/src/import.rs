@@ -1,7 +1,7 @@
 //! Creates a cluster from a state that already exists.
 
 use tenure_raft::Term;
-use tenure_replica::{FirstCheckpoint, StateMachine};
+use tenure_replica::{Database, FirstCheckpoint, StateMachine};
 
 use crate::bootstrap::open::restore_member;
 use crate::error::{OptionsError, StartError};
@@ -32,14 +32,9 @@ use crate::options::Options;
 /// # Errors
 ///
 /// Fails if the options name further members, if the directory already holds a member's data, or if
-/// the database belongs to a cluster. An interrupted import can be repeated.
+/// the database belongs to a cluster: see [`adopt`]. An interrupted import can be repeated.
 pub async fn import<M: StateMachine>(options: &Options, machine: M) -> Result<(), StartError> {
-    options.check()?;
-    // Several founders would each bring their own copy, and nothing could prove them equal.
-    if options.founders()?.others_urls().next().is_some() {
-        let rule = "an import creates a cluster of one member: add the others after its start";
-        return Err(OptionsError::Invalid(rule).into());
-    }
+    check_alone(options)?;
     let own = options.clone();
     let id = options.host.random();
     let level = options.max_feature_level;
@@ -47,4 +42,37 @@ pub async fn import<M: StateMachine>(options: &Options, machine: M) -> Result<()
         Ok(FirstCheckpoint::import(disk, machine, Term(0), id)?.at_feature_level(level))
     };
     options.host.off_thread(async move { restore_member(&own, id, load).await }).await
+}
+
+/// Like [`import`], for the database of a cluster whose data directories are all lost.
+///
+/// **The database may lack acknowledged writes**: all since its last checkpoint. Compare it with
+/// the other members' databases and with the newest backup, and stop all old members first.
+///
+/// As after a [`restore`](crate::restore), indexes and terms continue far above the old ones, and
+/// the cluster time continues from the last command. Old sessions have expired. Idempotency keys
+/// are forgotten, so admit clients only after their retries have ended. If version 0.1 has made the
+/// last write, the time begins at 0.
+///
+/// # Errors
+///
+/// Fails if the options name further members, if the directory already holds a member's data, or if
+/// the database has no verified state of a cluster. An interrupted call can be repeated.
+pub async fn adopt<D: Database>(options: &Options, database: D) -> Result<(), StartError> {
+    check_alone(options)?;
+    let own = options.clone();
+    let id = options.host.random();
+    let level = options.max_feature_level;
+    let load = async move |disk| Ok(FirstCheckpoint::adopt(disk, database, id, level)?);
+    options.host.off_thread(async move { restore_member(&own, id, load).await }).await
+}
+
+/// Refuses several founders, which would each bring their own copy: nothing could prove them equal.
+fn check_alone(options: &Options) -> Result<(), StartError> {
+    options.check()?;
+    if options.founders()?.others_urls().next().is_some() {
+        let rule = "an import creates a cluster of one member: add the others after its start";
+        return Err(OptionsError::Invalid(rule).into());
+    }
+    Ok(())
 }

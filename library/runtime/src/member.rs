@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_net::Url;
-use tenure_raft::{Index, Learner, NodeId, Term};
+use tenure_raft::{ClusterTime, Index, Learner, NodeId, Term};
 use tenure_replica::{
     ChangeFailure, Conditions, EncodedWrite, Failure, FileId, Identity, MemberChange, Notice,
     Replica, ReplicaStatus, StateMachine,
@@ -157,6 +157,23 @@ impl<M: StateMachine> Member<M> {
         .await
     }
 
+    /// Like [`Self::read`], but the closure also gets this member's estimate of the [cluster
+    /// time](crate::Context::time), for example to compute the remaining time of a timer.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::read`].
+    pub async fn read_with_time<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&M, ClusterTime) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.read_replica(|replica| {
+            let machine = replica.machine().expect("a query waits for the state machine");
+            read(machine, replica.cluster_time())
+        })
+        .await
+    }
+
     /// Reads this member's local state, without contacting other members. The state may be stale,
     /// but is never older than a state that this member has served before. So after a restart,
     /// reads fail until the member has replayed its log, which needs a quorum.
@@ -164,7 +181,7 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     ///
     /// Returns [`Failure::NotCaughtUp`] until the log is replayed. Also fails if the member has
-    /// stopped.
+    /// stopped, or [is stalled](Leadership::is_stalled).
     pub async fn read_local<T: Send + 'static>(
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
@@ -172,7 +189,7 @@ impl<M: StateMachine> Member<M> {
         let read = |replica: &Replica<M>| {
             if replica.has_caught_up() { replica.machine().map(read) } else { None }
         };
-        self.inspect(read).await?.ok_or(Failure::NotCaughtUp)
+        self.query(Request::ReadLocal, read).await?.ok_or(Failure::NotCaughtUp)
     }
 
     /// Like [`Member::read`], but the closure gets the whole replica. `Replica::machine` always
@@ -384,7 +401,7 @@ impl<M: StateMachine> Member<M> {
     ///
     /// Fails if the member has stopped.
     pub async fn status(&self) -> Result<ReplicaStatus, Failure> {
-        self.inspect(Replica::status).await
+        self.query(Request::Status, Replica::status).await
     }
 
     /// The [`Host`] on which this member runs.
@@ -434,7 +451,10 @@ impl<M: StateMachine> Member<M> {
 
     /// Stops the member immediately; requests in flight fail. If the application has detected a
     /// fault, it can pass a message in `error`, which becomes the member's [`StopError::Failed`].
-    /// When this method returns, the ports and the data directory have been released.
+    ///
+    /// The method waits for a running call of the state machine, without a timeout. When it returns
+    /// `Ok`, the machine has been dropped, and the ports and the data directory are free. After an
+    /// error, the directory stays locked until the last call has returned.
     ///
     /// # Errors
     ///

@@ -44,6 +44,8 @@ impl Options {
             listen_peer_urls: None,
             client_urls: Vec::new(),
             join_existing: false,
+            bootstrap_alone: false,
+            replace_if_lost: false,
             force_new_cluster: false,
             members_have_moved: false,
             tls: TlsSettings::default(),

@@ -13,6 +13,7 @@ use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, OptionNames, Replica, Started, StateMachine};
 use tokio::sync::{Mutex, broadcast, mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
+use tokio::time::{Instant, timeout_at};
 use tracing::Instrument;
 
 use crate::bootstrap::open::{Opened, open};
@@ -30,6 +31,7 @@ use crate::metrics::Metrics;
 use crate::observer::Observer;
 use crate::options::Options;
 use crate::predecessor::{HttpHandler, Predecessor};
+use crate::replacement;
 use crate::transport::acceptor::accept;
 use crate::transport::member_list::{MemberList, TransportContext};
 use crate::transport::mesh::Mesh;
@@ -37,8 +39,7 @@ use crate::transport::peers::Peers;
 use crate::transport::relayed::accept_tunnels;
 use crate::view::{ClusterMember, Leadership};
 
-/// The maximum time that shutdown waits for the worker threads. Acknowledged data is already
-/// durable, so it is safe to stop waiting.
+/// The time after which a worker thread that does not end is reported.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 const EVENT_LOOP_THREAD: &str = "event-loop";
 const BULK_THREAD: &str = "peer-bulk";
@@ -57,13 +58,26 @@ impl<M: StateMachine> Member<M> {
     ///
     /// See [`StartError`]. The error message tells the operator what to do.
     pub async fn start(options: Options, machine: M) -> Result<Member<M>, StartError> {
-        options
-            .host
-            .clone()
-            .off_thread(Box::pin(RecoveredMember::open(options, machine)))
-            .await?
-            .start(())
+        let host = options.host.clone();
+        let open = async move {
+            options.check()?;
+            check_explicit_bootstrap(&options)?;
+            RecoveredMember::open(options, machine).await
+        };
+        let recovered = host.off_thread(Box::pin(open)).await?;
+        RecoveredMember { waits_for_workers: true, ..recovered }.start(())
     }
+}
+
+/// Refuses to create a cluster of one unless that was asked for. No peer could tell such a member
+/// that it has only lost its data directory.
+fn check_explicit_bootstrap(options: &Options) -> Result<(), StartError> {
+    let is_founder = !options.is_bootstrapped() && !options.join_existing;
+    if is_founder && !options.bootstrap_alone && options.founders()?.others_urls().next().is_none()
+    {
+        return Err(StartError::NotBootstrapped { data_dir: options.data_dir.clone() });
+    }
+    Ok(())
 }
 
 /// A member that has recovered its data directory and bound its ports, but is not running yet. This
@@ -75,6 +89,9 @@ pub struct RecoveredMember<M: StateMachine> {
     tls: Arc<Tls>,
     http: Option<HttpHandler>,
     predecessor: Option<Box<dyn Predecessor<M>>>,
+    /// Whether a stop waits for all threads. Tenure's server exits instead of waiting for a long
+    /// checkpoint.
+    waits_for_workers: bool,
 }
 
 impl<M: StateMachine> RecoveredMember<M> {
@@ -91,7 +108,15 @@ impl<M: StateMachine> RecoveredMember<M> {
         let endpoint = Endpoint::bind(&options).await?;
         let opened = open(&options, machine, &endpoint, None).await?;
         let Endpoint { listeners, tls } = endpoint;
-        Ok(RecoveredMember { options, opened, listeners, tls, http: None, predecessor: None })
+        Ok(RecoveredMember {
+            options,
+            opened,
+            listeners,
+            tls,
+            http: None,
+            predecessor: None,
+            waits_for_workers: false,
+        })
     }
 
     /// The replica, with the state of its last snapshot.
@@ -146,7 +171,15 @@ impl<M: StateMachine> RecoveredMember<M> {
     }
 
     fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
-        let RecoveredMember { options, opened, listeners, tls, http, predecessor } = self;
+        let RecoveredMember {
+            options,
+            opened,
+            listeners,
+            tls,
+            http,
+            predecessor,
+            waits_for_workers,
+        } = self;
         let Opened { started, member_disk } = opened;
         let Started { mut replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();
@@ -168,6 +201,7 @@ impl<M: StateMachine> RecoveredMember<M> {
         let new_mesh = |lane| Mesh::new(identity.member_id, lane, options.peer_relay);
         let (urgent_mesh, urgent_tunnels) = new_mesh(Lane::Urgent);
         let (bulk_mesh, bulk_tunnels) = new_mesh(Lane::Bulk);
+        let (lost_members, replacements) = mpsc::channel(1);
         let transport = Arc::new(TransportContext {
             host: host.clone(),
             inputs: inputs.clone(),
@@ -176,6 +210,7 @@ impl<M: StateMachine> RecoveredMember<M> {
             tls,
             listen_urls,
             moved,
+            lost_members,
             connections,
             urgent_mesh,
             bulk_mesh,
@@ -197,10 +232,15 @@ impl<M: StateMachine> RecoveredMember<M> {
         let (publish_applied, applied) = watch::channel(replica.node().log().last_applied());
         let publish_notices = broadcast::Sender::new(options.max_queued_events);
         let notices = publish_notices.downgrade();
-        let threads =
-            Threads { host: host.clone(), inputs: inputs.clone(), ends, metrics: metrics.clone() };
+        let threads = Threads {
+            host: host.clone(),
+            inputs: inputs.clone(),
+            ends,
+            metrics: metrics.clone(),
+            member_disk: Arc::new(member_disk),
+        };
         let context = Context {
-            workers: Workers::start(log, checkpoints, (member_disk, identity), &threads)?,
+            workers: Workers::start(log, checkpoints, identity, &threads)?,
             peers: Peers::new(transport, bulk.handle(), metrics.peers.clone()),
             inputs: queue,
             own_inputs: inputs.clone(),
@@ -226,6 +266,7 @@ impl<M: StateMachine> RecoveredMember<M> {
             inputs: inputs.clone(),
             ended,
             tasks,
+            waits_for_workers,
         };
         let running = supervisor.run(report, host.clone(), options.data_dir, options.option_names);
         tokio::spawn(running.instrument(host.span()));
@@ -244,7 +285,12 @@ impl<M: StateMachine> RecoveredMember<M> {
             backup_turn: Mutex::default(),
             end,
         };
-        Ok(Member { shared: Arc::new(shared) })
+        let shared = Arc::new(shared);
+        if options.replace_if_lost {
+            let replacing = replacement::serve(Arc::downgrade(&shared), replacements);
+            tokio::spawn(replacing.instrument(shared.host.span()));
+        }
+        Ok(Member { shared })
     }
 }
 
@@ -296,6 +342,7 @@ struct Supervisor {
     /// The reports of worker threads that have ended.
     ended: mpsc::UnboundedReceiver<Ended>,
     tasks: JoinSet<()>,
+    waits_for_workers: bool,
 }
 
 impl Supervisor {
@@ -329,7 +376,8 @@ impl Supervisor {
         };
         self.event_loop.abort();
         self.tasks.shutdown().await;
-        let end = end.and(self.join_threads(ended).await.map_err(Stop::Failed));
+        let is_patient = self.waits_for_workers && end.is_ok();
+        let end = end.and(self.join_threads(ended, is_patient).await.map_err(Stop::Failed));
         report.send_replace(Some(end.map_err(|stop| match stop {
             Stop::Removed => StopError::Removed { data_dir },
             Stop::Refused(fault) => StopError::Refused { fault, names },
@@ -337,31 +385,40 @@ impl Supervisor {
         })));
     }
 
-    /// Waits up to `DISK_TIMEOUT` for the worker threads to end, and returns the first error.
-    /// `ended` names the threads that have already ended. A timeout is an error only if the log
-    /// thread is still running.
-    async fn join_threads(&mut self, mut ended: BTreeSet<&'static str>) -> Result<(), String> {
+    /// Waits for the worker threads to end, and returns the first error. `ended` names the threads
+    /// that have already ended. After `DISK_TIMEOUT`, a log thread that still runs is an error, and
+    /// the other threads are awaited only if `is_patient`.
+    async fn join_threads(
+        &mut self,
+        mut ended: BTreeSet<&'static str>,
+        is_patient: bool,
+    ) -> Result<(), String> {
         let mut first = Ok(());
-        let all = async {
-            while let Some(Ended { name, result }) = self.ended.recv().await {
-                tracing::debug!(name, "thread ended");
-                ended.insert(name);
-                if first.is_ok() {
-                    first = result;
+        let mut deadline = Instant::now() + DISK_TIMEOUT;
+        loop {
+            match timeout_at(deadline, self.ended.recv()).await {
+                Ok(Some(Ended { name, result })) => {
+                    tracing::debug!(name, "thread ended");
+                    ended.insert(name);
+                    first = first.and(result);
+                }
+                Ok(None) => return first,
+                Err(_) if !ended.contains(LOG_THREAD) => {
+                    let why = "the disk does not respond: stopped without closing the log";
+                    return first.and(Err(why.to_owned()));
+                }
+                Err(_) if is_patient => {
+                    tracing::warn!("waiting for the state machine before stopping");
+                    deadline += DISK_TIMEOUT;
+                }
+                Err(_) => {
+                    // This is safe: an incomplete checkpoint is ignored, and the thread keeps the
+                    // data directory locked.
+                    tracing::info!("stopping without waiting for background work");
+                    return first;
                 }
             }
-        };
-        if tokio::time::timeout(DISK_TIMEOUT, all).await.is_err() {
-            if !ended.contains(LOG_THREAD) {
-                return first.and(Err(
-                    "the disk does not respond: stopped without closing the log".to_owned(),
-                ));
-            }
-            // This is safe: an incomplete checkpoint is ignored, and its entries are still in the
-            // log.
-            tracing::info!("stopping without waiting for background work");
         }
-        first
     }
 }
 

@@ -81,6 +81,7 @@ impl Cluster {
         Options {
             host: Host::simulated(&self.machine(number)),
             join_existing: number >= self.size,
+            bootstrap_alone: self.size == 1,
             ..options
         }
     }

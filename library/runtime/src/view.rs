@@ -38,13 +38,17 @@ pub struct Leadership {
     /// Whether the [lag](Self::lag) has reached the request timeout, so that this member completes
     /// no writes or linearizable reads in time.
     pub is_lagging: bool,
+    /// Whether one call of the state machine or its database has been running for the request
+    /// timeout, so that this member completes no request.
+    pub is_stalled: bool,
 }
 
 impl Leadership {
-    /// Whether a leader is known, or is about to take over in a leadership transfer. Health checks
-    /// should use this method, so that a transfer does not look like an outage.
+    /// Whether a leader is known, or is about to take over in a leadership transfer, and this
+    /// member is not [stalled](Self::is_stalled). Health checks should use this method, so that a
+    /// transfer does not look like an outage.
     pub fn is_available(&self) -> bool {
-        self.leader_id.is_some() || self.awaits_successor
+        (self.leader_id.is_some() || self.awaits_successor) && !self.is_stalled
     }
 }
 

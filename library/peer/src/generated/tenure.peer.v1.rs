@@ -260,6 +260,9 @@ pub struct MembersRequest {
     /// Whether the sender is a running read replica that looks for a leader.
     #[prost(bool, tag = "3")]
     pub is_read_replica: bool,
+    /// The member whose data the sender has lost, and asks to replace; 0 for none.
+    #[prost(fixed64, tag = "4")]
+    pub lost_member: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Members {

@@ -28,9 +28,15 @@ pub enum DatabaseError {
     /// A new or restored member, or an import, was given a database that has receipts.
     #[error(
         "the database belongs to a cluster, but the data directory is new. Use the data directory \
-         that belongs to the database, or an empty database."
+         that belongs to the database, or an empty database. If all data directories are lost, see `adopt`"
     )]
     InUse,
+    /// A database that is to be adopted has no receipts, or was being replaced by a snapshot.
+    #[error(
+        "the database has no complete state of a cluster. Use the database of another member; or \
+         `import`, if this one has never been replicated"
+    )]
+    NotAdoptable,
     /// The database is empty, but the log no longer has all entries.
     #[error(
         "the database is empty, but this member had stored the entries up to {checkpoint} in it. \

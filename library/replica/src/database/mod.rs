@@ -21,6 +21,7 @@ use tenure_raft::{Entry, EntryId, Index};
 
 pub use self::error::DatabaseError;
 pub(crate) use self::error::failed;
+use crate::identity::first_after;
 use crate::machine::receipt::{Details, ReceiptBody, Stamp};
 use crate::machine::{Batch, DatabaseMethods, Receipt, StateMachine, Transaction, View};
 use crate::membership::cluster_state::ClusterState;
@@ -166,6 +167,29 @@ impl Ledger {
             ledger.details = Some(Details::default());
             Ok(())
         })
+    }
+
+    /// Marks a database of an earlier cluster as the first state of a new one, with the random `id`.
+    /// Returns the entry id with which the new cluster begins, and the details of the old content.
+    pub(crate) fn adopt<M: StateMachine>(
+        &mut self,
+        machine: &mut M,
+        id: u64,
+    ) -> Result<(EntryId, Details), DatabaseError> {
+        self.read_receipts(machine)?;
+        if self.last_number == 0 || self.replacement.is_some() {
+            return Err(DatabaseError::NotAdoptable);
+        }
+        self.verify_data(machine)?;
+        let details = self.details.unwrap_or_default();
+        let first = first_after(EntryId::new(self.stamp.index, details.term));
+        self.release_receipts();
+        self.write(machine, |ledger, _| {
+            ledger.stamp = Stamp { index: first.index, hash: id };
+            ledger.details = Some(Details { term: first.term, ..details });
+            Ok::<_, DatabaseError>(())
+        })?;
+        Ok((first, details))
     }
 
     // ---- Transactions ---------------------------------------------------------------------------

@@ -119,6 +119,16 @@ impl View<'_> {
             .all(|quorum| quorum_value(self.configuration, quorum, is_reached))
     }
 
+    /// Returns a follower that could take over at once. One whose state machine is as slow as the
+    /// leader's reports that it cannot lead.
+    pub(crate) fn ready_successor(&self) -> Option<NodeId> {
+        let is_ready = |&(&id, it): &(&NodeId, &Follower<'_>)| {
+            let can_lead = it.report.is_some_and(|report| report.can_lead);
+            can_lead && it.is_fresh && it.is_caught_up && self.reaches_quorum(id, None)
+        };
+        self.followers.iter().filter(is_ready).max_by_key(|(_, it)| it.match_index).map(|it| *it.0)
+    }
+
     /// Whether some followers that respond to the leader do not reach each other.
     pub(crate) fn has_separated_followers(&self) -> bool {
         let reached = || self.followers.iter().filter_map(|(&id, it)| Some((id, it.report?)));

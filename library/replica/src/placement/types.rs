@@ -82,6 +82,8 @@ pub enum Impediment {
     CannotBackUp(Index),
     /// The cluster must continue with the state that the given member has.
     LacksState(NodeId),
+    /// A call of the state machine does not return, while the given member's machine works.
+    MachineBlocked(NodeId),
 }
 
 /// A leadership transfer that a leader has started by itself.

@@ -211,7 +211,7 @@ impl Applier {
         max_unsaved_bytes: u64,
     ) {
         assert!(!self.is_running, "the worker applies one batch at a time");
-        let Some(state) = slot.lend() else { return };
+        let Some(state) = slot.lend(shared.now) else { return };
         let entries = std::mem::take(&mut self.entries);
         (self.slow_at, self.is_running) = (None, true);
         self.job_began_at = shared.now;

@@ -50,6 +50,7 @@ impl<M: StateMachine> Replica<M> {
             self.requests.next_deadline(&self.shared, &self.slot, self.proposal_rules()),
             self.next_apply_deadline(),
             self.applier.resume_at(),
+            if self.is_stalled() { Time::NEVER } else { self.stalls_at() },
             self.storage.next_deadline(options),
             self.integrity.next_deadline(node),
             self.membership.next_deadline(node, options),

@@ -10,6 +10,10 @@ use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 use crate::placement::types::{Impediment, LeaderPlacement, PlacementMessage};
 
+/// The number of election timeouts after which a leader whose state machine does not return gives
+/// way. By then, a follower whose machine is equally slow has reported that it cannot lead.
+const BLOCKED_TIMEOUTS: u64 = 4;
+
 impl<M: StateMachine> Replica<M> {
     pub(super) fn run_round(&mut self) {
         let node = &self.shared.node;
@@ -17,7 +21,10 @@ impl<M: StateMachine> Replica<M> {
             && node.configuration().is_member(node.id())
             && !self.peers.is_bootstrapping()
             && !self.takeover.is_inheriting(node);
+        let busy_timeouts = self.machine_busy_us() / self.shared.options.raft.election_timeout_us;
+        let is_blocked = busy_timeouts > 0;
         let is_eligible = is_active
+            && !is_blocked
             && self.shared.options.leader_placement == LeaderPlacement::On
             && self.has_caught_up()
             && !node.is_apply_paused()
@@ -30,8 +37,12 @@ impl<M: StateMachine> Replica<M> {
             let view = self.health.view(&self.shared, self.requests.write_times());
             if let Some(decision) = self.placement.decide(&self.shared, &view) {
                 self.placement.give_way(&mut self.shared, decision);
+            } else if busy_timeouts >= BLOCKED_TIMEOUTS
+                && let Some(successor) = view.ready_successor()
+            {
+                self.give_way_for(Impediment::MachineBlocked(successor));
             }
-            if self.placement.is_undecided(self.shared.now) {
+            if is_blocked || self.placement.is_undecided(self.shared.now) {
                 self.health.speed_up(self.shared.now);
             }
         }

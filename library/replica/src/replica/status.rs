@@ -132,6 +132,22 @@ impl<M: StateMachine> Replica<M> {
         self.lag_us() >= self.shared.options.request_timeout_us
     }
 
+    /// The time for which a call of the state machine on a worker has kept commands, reads and
+    /// timers waiting, in microseconds.
+    pub fn machine_busy_us(&self) -> u64 {
+        self.slot.lent_since().map_or(0, |since| self.shared.now.since_us(since))
+    }
+
+    /// Whether the state machine has been [busy](Self::machine_busy_us) for the request timeout.
+    pub fn is_stalled(&self) -> bool {
+        self.stalls_at() <= self.shared.now
+    }
+
+    pub(super) fn stalls_at(&self) -> Time {
+        let timeout_us = self.shared.options.request_timeout_us;
+        self.slot.lent_since().map_or(Time::NEVER, |since| since.after(timeout_us))
+    }
+
     /// Whether this member's writes now wait for its own disk or state machine, and not for the
     /// network.
     pub fn waits_for_itself(&self) -> bool {

@@ -416,7 +416,7 @@ impl<M: StateMachine> Storage<M> {
     pub(super) fn begin_install(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
         if let Some(Install::Received { snapshot }) = &self.install
             && !self.is_saving()
-            && let Some(state) = slot.lend()
+            && let Some(state) = slot.lend(shared.now)
         {
             shared.push(Job::Checkpoint(CheckpointJob::Install {
                 snapshot: snapshot.clone(),

@@ -26,9 +26,9 @@ use crate::transport::connection::{invalid, read_frame};
 /// Polling is needed because a member may not have applied the server's addition yet.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of one request for the member list.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two rounds of requests for the member list.
-const RETRY: Duration = Duration::from_millis(200);
+pub(super) const RETRY: Duration = Duration::from_millis(200);
 
 /// Polls the members in `Options::initial_cluster` until one lists this server. Returns this
 /// server's member id and the member list, or an error message for the operator.
@@ -82,7 +82,7 @@ pub(crate) async fn find_assignment(
 
 /// Whether the member `id` has ever been started. As in etcd, a member has no name until its first
 /// start.
-fn has_started(list: &Members, id: NodeId) -> bool {
+pub(super) fn has_started(list: &Members, id: NodeId) -> bool {
     list.members.iter().any(|member| member.id == id && !member.name.is_empty())
 }
 
@@ -102,14 +102,23 @@ pub(crate) async fn request_members_on(
     mut stream: tls::Stream,
     is_read_replica: bool,
 ) -> io::Result<Members> {
+    send_request(&mut stream, is_read_replica, None).await
+}
+
+/// Requests the member list, and the replacement of `lost_member` if there is one.
+pub(super) async fn send_request(
+    stream: &mut tls::Stream,
+    is_read_replica: bool,
+    lost_member: Option<NodeId>,
+) -> io::Result<Members> {
     let mut out = BytesMut::new();
-    encode_members_request(VERSIONS, is_read_replica, &mut out);
+    encode_members_request(VERSIONS, is_read_replica, lost_member, &mut out);
     stream.write_all(&out).await?;
     let mut decoder = FrameDecoder::new();
     // Allow a large response: this server opened the connection, to an address that the operator
     // configured.
     decoder.accept_messages();
-    match decode_frame(read_frame(&mut stream, &mut decoder).await?).map_err(invalid)? {
+    match decode_frame(read_frame(stream, &mut decoder).await?).map_err(invalid)? {
         Frame::Members(members) => Ok(members),
         Frame::Handshake(_)
         | Frame::HandshakeReply(_)
@@ -125,7 +134,7 @@ pub(crate) async fn request_members_on(
 /// Finds this server in a member list, and returns its id together with the list. As in etcd, the
 /// server is identified by its peer URLs in `Options::initial_cluster` (`own`). If no member has
 /// those URLs, the advertised URLs are tried.
-fn assignment_in(
+pub(super) fn assignment_in(
     response: Members,
     own: &[Url],
     advertised: &[Url],

@@ -5,6 +5,7 @@ pub(crate) mod force_new_cluster;
 pub mod inherit;
 mod join;
 mod log_owner;
+mod lost;
 pub(crate) mod open;
 pub(crate) mod rejoin;
 pub(crate) mod rivals;

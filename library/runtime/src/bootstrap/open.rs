@@ -1,19 +1,23 @@
 //! Opens a member's data directory: determines which member it belongs to, and recovers its
 //! content.
 
+use std::pin::Pin;
+
 use tenure_disk::{AnyDisk, clear_leftovers, keep_space};
 use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_raft::{Configuration, Index, NodeId, Time};
-use tenure_replica::identity::{BootstrapFlags, History, InitialState, owner_named_by};
+use tenure_replica::identity::{
+    BootstrapFlags, History, IdentityFault, InitialState, owner_named_by,
+};
 use tenure_replica::{
-    CheckpointWorker, FirstCheckpoint, IdentityError, MemberInfo, MemberRecord, RecoveryError,
-    Start, Started, State, StateMachine, opaque_paths, prepare_log, recover,
+    CheckpointWorker, DatabaseError, FirstCheckpoint, IdentityError, MemberInfo, MemberRecord,
+    RecoveryError, Start, Started, State, StateMachine, opaque_paths, prepare_log, recover,
 };
 
 use crate::bootstrap::directories::Directories;
 use crate::bootstrap::rivals::Endpoint;
-use crate::bootstrap::{force_new_cluster, join, log_owner};
+use crate::bootstrap::{force_new_cluster, join, log_owner, lost};
 use crate::error::{OptionsError, StartError};
 use crate::options::Options;
 
@@ -233,6 +237,12 @@ pub(crate) async fn open<M: StateMachine>(
         // A refused start must not leave a data directory, which would prevent an import.
         State::check_unused(&machine).map_err(RecoveryError::from)?;
     }
+    if options.replace_if_lost
+        && is_wiped(options, &endpoint.tls).await?
+        && State::check_unused(&machine).is_ok()
+    {
+        return open_replacement(options, machine, endpoint, None).await;
+    }
     let new = match (options.is_bootstrapped(), options.join_existing) {
         (true, true) => rejoiner_record::<M>(options, &endpoint.tls).await?,
         (true, false) => None,
@@ -304,7 +314,16 @@ pub(crate) async fn open<M: StateMachine>(
     keep_space(&member_disk).map_err(file("reserve space in"))?;
     let recovery = directories.with_space(|| {
         Ok(recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
-    })?;
+    });
+    if let Err(StartError::Recovery(RecoveryError::Database(DatabaseError::Missing { .. }))) =
+        recovery
+        && options.replace_if_lost
+    {
+        drop(member_disk);
+        let cluster_id = Some(start.record.identity.cluster_id);
+        return open_replacement(options, state.into_machine(), endpoint, cluster_id).await;
+    }
+    let recovery = recovery?;
     check_owner(options, recovery.configuration(), id)?;
     let started = recovery.start(start, state, Time(0));
     if let Some(torn) = &started.torn_tail {
@@ -323,6 +342,36 @@ pub(crate) async fn open<M: StateMachine>(
         );
     }
     Ok(Opened { started, member_disk })
+}
+
+/// Whether this member has run before with a data directory that is lost.
+async fn is_wiped(options: &Options, tls: &Tls) -> Result<bool, StartError> {
+    if !options.is_bootstrapped() {
+        return lost::is_known(options, tls).await;
+    }
+    let record = MemberRecord::load(&Directories::new(options).member_disk()?)?;
+    Ok(matches!(record.and_then(|it| it.fault), Some(IdentityFault::Wiped(_))))
+}
+
+/// Has the member replaced in the cluster with this id, if that is known, and joins it.
+async fn open_replacement<M: StateMachine>(
+    options: &Options,
+    machine: M,
+    endpoint: &Endpoint,
+    cluster_id: Option<u64>,
+) -> Result<Opened<M>, StartError> {
+    lost::replace(options, &endpoint.tls, cluster_id).await?;
+    let joining = options.clone().join_existing(true).replace_if_lost(false);
+    open_boxed(&joining, machine, endpoint).await
+}
+
+/// Calls [`open`] through a named type, which the recursion needs.
+fn open_boxed<'a, M: StateMachine>(
+    options: &'a Options,
+    machine: M,
+    endpoint: &'a Endpoint,
+) -> Pin<Box<dyn Future<Output = Result<Opened<M>, StartError>> + Send + 'a>> {
+    Box::pin(open(options, machine, endpoint, None))
 }
 
 /// Checks that a member may be started, given `record`, the metadata in its data directory.

@@ -99,6 +99,8 @@ struct EventLoop<M: StateMachine> {
     /// Pending queries of the local replica (`Request::Inspect`). They run after the current batch
     /// of inputs, or later if a worker thread is using the state machine.
     inspections: Vec<Box<dyn Query<M>>>,
+    /// Pending reads of the local state machine, which fail if it is stalled.
+    local_reads: Vec<Box<dyn Query<M>>>,
     elections: Elections,
     /// The version of the membership that was last published to the transport.
     membership_version: Option<u64>,
@@ -136,6 +138,7 @@ pub(crate) async fn run<M: StateMachine>(
         reads: BTreeMap::new(),
         changes: BTreeMap::new(),
         inspections: Vec::new(),
+        local_reads: Vec::new(),
         membership_version: None,
         is_leaving: false,
         is_low_on_space: false,
@@ -226,6 +229,11 @@ impl<M: StateMachine> EventLoop<M> {
             }
             Request::Archived(archived) => self.replica.on_archived(archived),
             Request::Inspect(query) => self.inspections.push(query),
+            Request::ReadLocal(query) => self.local_reads.push(query),
+            Request::Status(mut query) => {
+                query.run(Ok(&self.replica));
+                self.context.callers.batch.push(Response::Other(query));
+            }
             Request::Transfer(target, reply) => {
                 let result = self.replica.transfer_leadership(now, target);
                 self.context.callers.batch.push(Response::Other(Box::new((reply, result))));
@@ -312,8 +320,13 @@ impl<M: StateMachine> EventLoop<M> {
 
     fn run_inspections(&mut self) {
         if self.replica.machine().is_some() {
-            for mut query in self.inspections.drain(..) {
+            for mut query in self.inspections.drain(..).chain(self.local_reads.drain(..)) {
                 query.run(Ok(&self.replica));
+                self.context.callers.batch.push(Response::Other(query));
+            }
+        } else if self.replica.is_stalled() {
+            for mut query in self.local_reads.drain(..) {
+                query.run(Err(Failure::TimedOut));
                 self.context.callers.batch.push(Response::Other(query));
             }
         }
@@ -421,6 +434,13 @@ impl<M: StateMachine> EventLoop<M> {
         // Each change wakes the subscribers, so the lag changes in steps, and not without end.
         let is_lagging = self.replica.is_lagging();
         let previous = *self.context.leadership.borrow();
+        let is_stalled = self.replica.is_stalled();
+        match (previous.is_stalled, is_stalled) {
+            (false, true) => tracing::warn!("the state machine does not respond; requests fail"),
+            (true, false) => tracing::info!("the state machine responds again"),
+            _ => {}
+        }
+        metrics.machine_busy_seconds.set((self.replica.machine_busy_us() / 1_000_000) as i64);
         let lag = if is_lagging && previous.is_lagging {
             previous.lag
         } else {
@@ -436,6 +456,7 @@ impl<M: StateMachine> EventLoop<M> {
                 awaits_successor: self.replica.awaits_successor(),
                 lag,
                 is_lagging,
+                is_stalled,
                 is_read_replica: node.configuration().is_read_replica(node.id()),
             },
         );

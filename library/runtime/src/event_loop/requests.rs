@@ -37,6 +37,10 @@ pub(crate) enum Request<M: StateMachine> {
     /// A query of the local replica, without a ReadIndex round. The query runs after the event
     /// loop's current batch of inputs.
     Inspect(Box<dyn Query<M>>),
+    /// The same, but the query fails instead of waiting for a stalled state machine.
+    ReadLocal(Box<dyn Query<M>>),
+    /// A query that runs at once, even if a worker has the state machine.
+    Status(Box<dyn Query<M>>),
     Chunk(Box<ChunkRequest>),
     Entries(Box<EntriesRequest>),
     Archived(BackupProgress),

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_disk::{AnyDisk, Disk, lacks_space};
@@ -85,6 +86,9 @@ pub(crate) struct Threads {
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) ends: UnboundedSender<Ended>,
     pub(crate) metrics: Metrics,
+    /// The directory with the member's metadata. Every thread holds its lock, so that no other
+    /// member can start while one of them may still write to the state machine's database.
+    pub(crate) member_disk: Arc<AnyDisk>,
 }
 
 impl Threads {
@@ -98,11 +102,16 @@ impl Threads {
     ) -> io::Result<Worker<J>> {
         let (jobs, queue) = unbounded_channel();
         let ends = self.ends.clone();
+        let lock = self.member_disk.clone();
+        let work = work(queue);
         // A failure to send the report is ignored: the member has already stopped.
         self.host.spawn_worker(
             kind,
             name,
-            work(queue),
+            Box::pin(async move {
+                let _lock = lock;
+                work.await
+            }),
             Box::new(move |result| drop(ends.send(Ended { name, result }))),
         )?;
         Ok(Worker(jobs))
@@ -113,10 +122,10 @@ impl<M: StateMachine> Workers<M> {
     pub(crate) fn start(
         log: LogWorker<AnyDisk>,
         checkpoints: CheckpointWorker<AnyDisk>,
-        (member_disk, identity): (AnyDisk, Identity),
+        identity: Identity,
         threads: &Threads,
     ) -> io::Result<Self> {
-        let Threads { host, inputs, metrics, .. } = threads;
+        let Threads { host, inputs, metrics, member_disk, .. } = threads;
         let (returns, returned) = unbounded_channel();
         let log = threads.spawn(Work::Log, LOG_THREAD, |queue| {
             let thread = LogThread {
@@ -143,10 +152,10 @@ impl<M: StateMachine> Workers<M> {
             ))
         })?;
         let record = threads.spawn(Work::Log, "record", |queue| {
-            Box::pin(run_record(member_disk, identity, queue, inputs.clone(), host.clone()))
+            Box::pin(run_record(member_disk.clone(), identity, queue, inputs.clone(), host.clone()))
         })?;
         let apply = threads.spawn(Work::Apply, "apply", |queue| {
-            Box::pin(run_apply(queue, returns, host.clone()))
+            Box::pin(run_apply(queue, returns, host.clone(), metrics.clone()))
         })?;
         // Of the threads that Raft groups share, this one only hands out jobs, so it is idle.
         let scheduling = threads.spawn(Work::Apply, "scheduling", |queue| {
@@ -322,7 +331,7 @@ pub(crate) enum RecordJob {
 }
 
 async fn run_record(
-    disk: AnyDisk,
+    disk: Arc<AnyDisk>,
     identity: Identity,
     mut queue: UnboundedReceiver<RecordJob>,
     inputs: mpsc::Sender<Input>,
@@ -332,13 +341,13 @@ async fn run_record(
     while let Some(job) = timeout(SPACE_RETRY, queue.recv()).await.unwrap_or(Some(RecordJob::Check))
     {
         host.disk_latency().await;
-        check_sole_user(&disk, identity)?;
+        check_sole_user(&*disk, identity)?;
         let is_awaited = matches!(job, RecordJob::Save(_));
         if let RecordJob::Save(record) = job {
             assert_eq!(record.identity, identity, "a process never changes its identity");
             unsaved = Some(record);
         }
-        let save = || unsaved.as_ref().map_or(Ok(()), |record| record.update(&disk));
+        let save = || unsaved.as_ref().map_or(Ok(()), |record| record.update(&*disk));
         match host.with_sync_latency(save).await {
             Ok(()) => unsaved = None,
             // On a full disk, retry later but report the record as saved. Otherwise connections
@@ -378,11 +387,14 @@ async fn run_apply<M: StateMachine>(
     mut queue: UnboundedReceiver<ApplyJob<M>>,
     returns: UnboundedSender<Returned<M>>,
     host: Host,
+    metrics: Metrics,
 ) -> Result<(), String> {
     while let Some(job) = queue.recv().await {
+        let started = Instant::now();
         host.disk_latency().await;
         host.apply_latency().await;
         let done = host.run_job(|| job.run()).await;
+        metrics.apply_seconds.observe(started.elapsed().as_secs_f64());
         if returns.send(Returned::Apply(done)).is_err() {
             break;
         }

@@ -53,6 +53,11 @@ pub struct Metrics {
     pub fsync_seconds: Histogram,
     /// The time that it takes to save a snapshot.
     pub snapshot_seconds: Histogram,
+    /// The duration of the batches that are applied on a background thread, such as a database's
+    /// transactions.
+    pub apply_seconds: Histogram,
+    /// The whole seconds for which the running call of the state machine has kept requests waiting.
+    pub machine_busy_seconds: Gauge,
     /// Metrics of the continuous backup, if one is configured.
     pub backup: BackupMetrics,
 }
@@ -74,6 +79,8 @@ impl Metrics {
             disk_stalls: Counter::default(),
             fsync_seconds: seconds(),
             snapshot_seconds: seconds(),
+            apply_seconds: seconds(),
+            machine_busy_seconds: Gauge::default(),
             backup: BackupMetrics::default(),
         }
     }
@@ -121,6 +128,12 @@ impl Metrics {
             all.fsync_seconds,
         );
         raft.register("snapshot_duration_seconds", "Saving a snapshot", all.snapshot_seconds);
+        raft.register("apply_duration_seconds", "Applying a slow batch", all.apply_seconds);
+        raft.register(
+            "state_machine_busy_seconds",
+            "The age of the running call of the state machine",
+            all.machine_busy_seconds,
+        );
         all.backup.register(raft.sub_registry_with_prefix("backup"));
         raft.register("peer_sent_bytes", "Bytes sent to a peer", all.peers.sent_bytes);
         raft.register(

@@ -67,6 +67,18 @@ settings! {
     /// of bootstrapping a new cluster with them. The member must have been
     /// [added](crate::Member::add_member) first.
     join_existing: bool,
+    /// Whether a member that is alone in `initial_cluster` may create a new, empty cluster. Set it
+    /// only for the first start: a member that had lost its data directory would otherwise serve an
+    /// empty state. Several founders need no such option, because they check each other.
+    bootstrap_alone: bool,
+    /// Whether a member that has lost its data directory and its database, or only its database, is
+    /// replaced at its start. Set it on all members.
+    ///
+    /// The member asks the others in `initial_cluster` to remove it, and to add a new member at its
+    /// URLs, which needs a quorum without it. Only then it moves the rest of its data aside, and
+    /// joins. It never votes under its old id. If no other member responds, it begins like a
+    /// founder, stops when they recognize it, and is replaced at its next start.
+    replace_if_lost: bool,
     /// Whether this member becomes the only member of its cluster, keeping its whole log. This is
     /// for disaster recovery after the permanent loss of a quorum. The option takes effect once,
     /// and again only after a start without it.

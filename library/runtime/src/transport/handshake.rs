@@ -222,8 +222,15 @@ pub(crate) async fn respond(
     let Handshake { versions, hello, lane, peer_urls, is_request } =
         match next_frame(stream, decoder).await? {
             Frame::Handshake(handshake) => handshake,
-            Frame::MembersRequest { versions, .. } => {
+            Frame::MembersRequest { versions, lost_member, .. } => {
                 check_versions(versions, own_versions).map_err(invalid)?;
+                // A member that is connected has not lost its data: the sender has its options.
+                let is_connected =
+                    |id| transport.connections.in_use().any(|it| it.hello.from == id);
+                if let Some(id) = lost_member.filter(|&id| !is_connected(id)) {
+                    // The sender repeats its request.
+                    let _ = transport.lost_members.try_send(id);
+                }
                 let mut members = transport.member_list.borrow().for_joiners.clone();
                 members.has_leader = transport.leadership.borrow().is_available();
                 encode_members(&members, &mut out).map_err(invalid)?;

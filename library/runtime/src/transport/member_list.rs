@@ -105,6 +105,8 @@ pub(crate) struct TransportContext {
     pub(crate) standing: Mutex<Standing>,
     /// The URLs that the operator has given for members that have moved. No others are dialed.
     pub(crate) moved: BTreeMap<NodeId, Vec<Url>>,
+    /// The queue of members that have asked for their replacement; closed if that is not allowed.
+    pub(crate) lost_members: mpsc::Sender<NodeId>,
 }
 
 /// The progress of this process in showing that it is the member, and not a copy.

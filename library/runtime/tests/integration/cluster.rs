@@ -52,6 +52,7 @@ impl Cluster {
         let members: Vec<_> = (0..self.size).map(|n| format!("m{n}={}", self.url(n))).collect();
         let name = format!("m{number}");
         Options::new(&name, self.directory.path().join(&name), &members.join(","))
+            .bootstrap_alone(true)
             .snapshot_entries(self.snapshot_entries)
             .catch_up_entries(self.snapshot_entries / 2)
     }

@@ -1,6 +1,7 @@
 //! Tests of a state machine whose database serves as its checkpoint.
 
 mod machine;
+mod operations;
 
 use std::time::Duration;
 

@@ -105,7 +105,7 @@ impl Repairs {
         request: Bytes,
     ) {
         if !self.serving.contains(&from)
-            && let Some(state) = slot.lend()
+            && let Some(state) = slot.lend(shared.now)
         {
             self.serving.insert(from);
             shared.push(Job::Checkpoint(CheckpointJob::ServeRepair { to: from, request, state }));

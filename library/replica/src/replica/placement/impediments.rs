@@ -27,7 +27,7 @@ impl Placement {
             return false;
         }
         let target = match impediment {
-            Impediment::LacksState(source) => Some(source),
+            Impediment::LacksState(target) | Impediment::MachineBlocked(target) => Some(target),
             // Serving all voters comes first. The two reasons would otherwise alternate.
             Impediment::CannotBackUp(_) if is_needed => None,
             // A working cluster is not handed to a member that has recently given way.
@@ -57,7 +57,7 @@ fn retry_timeouts(impediment: Impediment) -> u64 {
     match impediment {
         // The target is known to have the state, and nothing is served until it leads.
         Impediment::LacksState(_) => 0,
-        Impediment::CannotApply(_) => 4,
+        Impediment::CannotApply(_) | Impediment::MachineBlocked(_) => 4,
         // Clients are served meanwhile, so this is an hour by default.
         Impediment::CannotBackUp(_) => 4_800,
     }

@@ -120,7 +120,7 @@ impl<M: StateMachine> Checkpoints<M> {
         withholds_damaged: bool,
     ) {
         let snapshot = shared.node.log().applied_snapshot();
-        let Some(state) = slot.lend() else { return };
+        let Some(state) = slot.lend(shared.now) else { return };
         assert_eq!(
             state.applied_index, snapshot.last_included.index,
             "a checkpoint is named after the last entry of its state"

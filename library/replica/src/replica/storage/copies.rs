@@ -64,7 +64,7 @@ impl Copies {
 
     /// Copies the database, which must not have changed since the newest checkpoint.
     pub(super) fn begin<M: StateMachine>(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
-        let Some(state) = slot.lend() else { return };
+        let Some(state) = slot.lend(shared.now) else { return };
         self.is_requested = false;
         self.submit(shared, CopyJob::OpenView(state));
         self.submit(shared, CopyJob::Write);

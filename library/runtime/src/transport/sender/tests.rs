@@ -50,6 +50,7 @@ fn transport() -> Arc<TransportContext> {
         bulk_mesh: Mesh::new(id(1), Lane::Bulk, true).0,
         was_dialed: false.into(),
         moved: [].into(),
+        lost_members: mpsc::channel(1).0,
         standing: Mutex::default(),
     })
 }

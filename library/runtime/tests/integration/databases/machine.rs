@@ -26,12 +26,16 @@ pub(super) struct Storage {
     pub(super) failing_call: &'static str,
     /// A lock that the function of a view waits for.
     pub(super) copy_gate: Arc<Mutex<()>>,
+    /// A lock that each transaction waits for.
+    pub(super) write_gate: Arc<Mutex<()>>,
+    /// The index and the time of the last command.
+    pub(super) last_entry: (u64, u64),
 }
 
 /// A connection to the database. The tests keep a clone.
 #[derive(Clone, Default)]
 pub(super) struct Sum {
-    storage: Arc<Mutex<Storage>>,
+    pub(super) storage: Arc<Mutex<Storage>>,
 }
 
 impl Sum {
@@ -67,7 +71,8 @@ impl Sum {
 struct Open<'a>(&'a Sum, Tables);
 
 impl Transaction<Sum> for Open<'_> {
-    fn apply(&mut self, _: &mut Context, amount: &u64) -> io::Result<u64> {
+    fn apply(&mut self, context: &mut Context, amount: &u64) -> io::Result<u64> {
+        self.0.storage().last_entry = (context.index.0, context.time.0);
         self.1.sum += amount;
         self.0.call("apply").map(|_| self.1.sum)
     }
@@ -93,6 +98,8 @@ impl Database for Sum {
         let mut transaction = Open(self, self.tables());
         let receipt = batch.apply(&mut transaction)?;
         let Open(_, mut tables) = transaction;
+        let gate = self.storage().write_gate.clone();
+        drop(gate.lock());
         tables.receipts.insert(receipt.number, receipt.bytes);
         tables.receipts = tables.receipts.split_off(&receipt.oldest_needed);
         self.call("write")?.committed = tables;
