@@ -9,6 +9,7 @@
 //! as *paper*) and Ongaro's dissertation (*thesis*), and uses their terms.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
+#![warn(missing_debug_implementations)]
 
 // The basic types.
 mod configuration;
@@ -61,4 +62,4 @@ pub use read::read_index::ReadError;
 pub use role::RoleKind;
 pub use snapshot::metadata::{Snapshot, SnapshotChunk};
 pub use transfer::TransferError;
-pub use types::{ClusterTime, EntryId, HardState, Index, NodeId, Term, Time};
+pub use types::{ClusterTime, EntryId, HardState, Index, NodeId, ParseNodeIdError, Term, Time};

@@ -162,6 +162,22 @@ impl fmt::Display for NodeId {
     }
 }
 
+/// Parses the form of `Display`, with or without its `n`.
+impl std::str::FromStr for NodeId {
+    type Err = ParseNodeIdError;
+
+    fn from_str(text: &str) -> Result<NodeId, ParseNodeIdError> {
+        let digits = text.strip_prefix('n').unwrap_or(text);
+        u64::from_str_radix(digits, 16).ok().and_then(NodeId::new).ok_or(ParseNodeIdError)
+    }
+}
+
+/// The error for a text that is not a [`NodeId`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("not a member id, which is a hexadecimal number above 0")]
+#[non_exhaustive]
+pub struct ParseNodeIdError;
+
 /// The id of an entry: the index and term of the Log Matching Property (paper §5.3).
 ///
 /// Ordered by term, then index, so that "at least as up to date" (paper §5.4.1) is `>=`.

@@ -33,6 +33,7 @@ pub struct ChangeApplied {
 
 /// The reason why a membership change failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ChangeFailure {
     /// The change was refused; the membership is unchanged.
     #[error(transparent)]

@@ -231,12 +231,13 @@ impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
     {
         let mut state = State::new(machine, Index(0));
         let checkpoints = open_empty(checkpoint_disk, &mut state)?;
-        let (last_included, details) = state.database.adopt(&mut state.machine, id)?;
+        let details = state.database.check_adoptable(&state.machine)?;
         let own = FeatureLevel::of::<M>(false);
         let cluster = FeatureLevel(details.feature_level);
         if cluster > own {
             return Err(Incompatible::TooOld { cluster, own }.into());
         }
+        let last_included = state.database.adopt(&mut state.machine, id)?;
         state.applied_index = last_included.index;
         // The sessions are lost, and the database may contain any of their commands.
         Arc::make_mut(&mut state.sessions).expire_below(last_included.index);

@@ -150,6 +150,12 @@ pub struct CheckpointReader<'a, M: StateMachine> {
     _turn: MutexGuard<'a, ()>,
 }
 
+impl<M: StateMachine> std::fmt::Debug for CheckpointReader<'_, M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CheckpointReader").finish_non_exhaustive()
+    }
+}
+
 impl<M: StateMachine> CheckpointReader<'_, M> {
     /// Reads the next chunk.
     ///

@@ -64,6 +64,7 @@ impl From<Failure> for ProposeError {
 
 /// The reason why a leadership transfer did not start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum TransferFailure {
     /// This member is not the leader, or the target is not a voter.
     #[error(transparent)]
@@ -179,9 +180,9 @@ pub enum StartError {
     },
     /// The data directory is new, and the options name no other member.
     #[error(
-        "{data_dir} has no member's data. If that data is lost, list the other members in \
-         Options::initial_cluster, and replace this member. To create a new, empty cluster of one, \
-         set Options::bootstrap_alone for this start only"
+        "{data_dir} has no member's data. If that data is lost, list the other members in the \
+         options, and replace this member. To create a new, empty cluster of one, set the option \
+         `bootstrap_alone` for this start only"
     )]
     NotBootstrapped {
         /// The data directory.

@@ -52,7 +52,7 @@ pub async fn import<M: StateMachine>(options: &Options, machine: M) -> Result<()
 /// As after a [`restore`](crate::restore), indexes and terms continue far above the old ones, and
 /// the cluster time continues from the last command. Old sessions have expired. Idempotency keys
 /// are forgotten, so admit clients only after their retries have ended. If version 0.1 has made the
-/// last write, the time begins at 0.
+/// last write, its time and its term are not known, and count as 0.
 ///
 /// # Errors
 ///

@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
+#![warn(missing_debug_implementations)]
 
 mod backup;
 mod bootstrap;
@@ -46,7 +47,7 @@ pub use tenure_net::tls::{TlsOptionNames, TlsProtocol, TlsSettings};
 pub use tenure_net::{Url, UrlError};
 /// The Raft core, re-exported because its types appear in [`ReplicaStatus`].
 pub use tenure_raft as raft;
-pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
+pub use tenure_raft::{ClusterTime, Index, NodeId, ParseNodeIdError, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
     Batch, ChangeFailure, ChangeRefusal, Codec, Context, Database, EarlyCommit, Failure,

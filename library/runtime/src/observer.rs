@@ -27,6 +27,7 @@ pub trait Observer<M: StateMachine>: Send + 'static {
 impl<M: StateMachine> Observer<M> for () {}
 
 /// A handle to the background thread that drops large values.
+#[derive(Debug)]
 pub struct Dropper(pub(crate) UnboundedSender<Garbage>);
 
 impl Dropper {

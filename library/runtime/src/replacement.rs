@@ -1,8 +1,7 @@
 //! Replaces a member that has lost its data, at its own request: see
 //! [`Options::replace_if_lost`](crate::Options::replace_if_lost()).
 //!
-//! The steps are those of an operator, and pass the same checks of the leader. They are idempotent,
-//! so several members may take them at once.
+//! The steps are those of an operator, and pass the same checks of the leader.
 
 use std::sync::Weak;
 

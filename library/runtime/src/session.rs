@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use sha1::{Digest, Sha1};
 use tenure_replica::{Conditions, EncodedWrite, Failure, StateMachine};
+use tokio::time::Instant;
 
 use crate::error::ProposeError;
 use crate::member::Member;
@@ -179,7 +180,8 @@ impl<M: StateMachine> Member<M> {
     /// members this method is called with that key. Every call returns the output of the first.
     ///
     /// The cluster remembers a key [for a limited time](crate::Sessions::expire_keys_after), so the
-    /// client must stop its retries before that. The method retries like [`Self::propose_once`].
+    /// client must stop its retries before that. The method retries like [`Self::propose_once`],
+    /// for half of that time.
     ///
     /// ```
     /// # use tenure_runtime::{IdempotencyKey, Member, StateMachine};
@@ -223,7 +225,10 @@ impl<M: StateMachine> Member<M> {
             if level > 0 { Ok(()) } else { Err(Failure::NotCaughtUp) }
         };
         retry(level).await.map_err(|it| SessionError::Failed(ProposeError::NotExecuted(it)))?;
-        match self.propose_with_retries(EncodedWrite::close_session(session.id)).await {
+        match self
+            .propose_with_retries(EncodedWrite::close_session(session.id), Duration::MAX)
+            .await
+        {
             Ok(_) | Err(SessionError::Expired) => Ok(()),
             Err(error) => Err(error),
         }
@@ -238,10 +243,19 @@ impl<M: StateMachine> Member<M> {
             assert!(M::SESSIONS.is_enabled(), "StateMachine::SESSIONS must be `Sessions::ENABLED`");
         }
         let write = Self::encode(command, Conditions { session: Some(session), term: None });
-        self.propose_with_retries(write).await
+        // A retry after the key's expiry would be applied again.
+        let limit = if session.0.is_key() { M::SESSIONS.key_expiry() / 2 } else { Duration::MAX };
+        self.propose_with_retries(write, limit).await
     }
 
-    async fn propose_with_retries(&self, write: EncodedWrite) -> Result<M::Output, SessionError> {
+    /// Proposes a write until it has a result. If an attempt may have been applied, begins no
+    /// further one after `limit`.
+    async fn propose_with_retries(
+        &self,
+        write: EncodedWrite,
+        limit: Duration,
+    ) -> Result<M::Output, SessionError> {
+        let began = Instant::now();
         let mut may_be_applied = false;
         loop {
             let error = match self.propose_encoded(write.clone()).await {
@@ -252,7 +266,11 @@ impl<M: StateMachine> Member<M> {
             match error.failure() {
                 Failure::SessionExpired => return Err(SessionError::Expired),
                 Failure::OutputLost => return Err(SessionError::OutputLost),
-                failure if is_transient(failure) => tokio::time::sleep(BACKOFF).await,
+                failure
+                    if is_transient(failure) && !(may_be_applied && began.elapsed() >= limit) =>
+                {
+                    tokio::time::sleep(BACKOFF).await;
+                }
                 // A key that another request has taken has kept out the earlier attempts too.
                 failure if may_be_applied && failure != Failure::KeyReused => {
                     return Err(SessionError::Failed(ProposeError::Unknown(failure)));

@@ -94,6 +94,12 @@ pub struct RecoveredMember<M: StateMachine> {
     waits_for_workers: bool,
 }
 
+impl<M: StateMachine> std::fmt::Debug for RecoveredMember<M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RecoveredMember").finish_non_exhaustive()
+    }
+}
+
 impl<M: StateMachine> RecoveredMember<M> {
     /// Binds the peer ports and recovers the data directory, without starting the member.
     ///
@@ -106,7 +112,7 @@ impl<M: StateMachine> RecoveredMember<M> {
         // Bind before recovery, so that members that are all started with
         // `Options::force_new_cluster` detect each other.
         let endpoint = Endpoint::bind(&options).await?;
-        let opened = open(&options, machine, &endpoint, None).await?;
+        let opened = Box::pin(open(&options, machine, &endpoint, None)).await?;
         let Endpoint { listeners, tls } = endpoint;
         Ok(RecoveredMember {
             options,
@@ -170,16 +176,9 @@ impl<M: StateMachine> RecoveredMember<M> {
             .map_err(|source| StartError::Io { what: "cannot start a thread", source })
     }
 
+    #[expect(clippy::too_many_lines, reason = "it only connects the parts, in a fixed order")]
     fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
-        let RecoveredMember {
-            options,
-            opened,
-            listeners,
-            tls,
-            http,
-            predecessor,
-            waits_for_workers,
-        } = self;
+        let RecoveredMember { options, opened, listeners, tls, http, predecessor, .. } = self;
         let Opened { started, member_disk } = opened;
         let Started { mut replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();
@@ -266,7 +265,7 @@ impl<M: StateMachine> RecoveredMember<M> {
             inputs: inputs.clone(),
             ended,
             tasks,
-            waits_for_workers,
+            waits_for_workers: self.waits_for_workers,
         };
         let running = supervisor.run(report, host.clone(), options.data_dir, options.option_names);
         tokio::spawn(running.instrument(host.span()));

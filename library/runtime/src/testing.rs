@@ -48,7 +48,7 @@ use crate::simulation::{Machine, SimulatedWorld};
 /// The simulated machines of a cluster whose members are numbered from 0. This type only provides
 /// the members' options and injects faults, so each start may use a different release, different
 /// options or a restored backup.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Cluster {
     simulation: SimulatedWorld,
     size: u8,

@@ -131,7 +131,7 @@ impl From<ChangeFailure> for Error {
         match failure {
             ChangeFailure::Refused(why) => Error::ChangeRefused(why),
             ChangeFailure::Failed(failure) => Error::Failed(failure),
-            ChangeFailure::InvalidUrl(_) => unreachable!("the front ends parse the URLs"),
+            _ => unreachable!("the front ends parse the URLs: {failure}"),
         }
     }
 }

@@ -148,7 +148,7 @@ async fn run(command: BackupCommand) -> Result<(), String> {
         BackupCommand::Log { source, prefix, from } => {
             log(&source, prefix.as_encoded_bytes(), from.unwrap_or_default()).await
         }
-        BackupCommand::Restore(arguments) => restore::restore(*arguments).await,
+        BackupCommand::Restore(arguments) => Box::pin(restore::restore(*arguments)).await,
     }
 }
 

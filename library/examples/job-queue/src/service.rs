@@ -20,8 +20,8 @@ pub async fn main() -> Fallible<()> {
     let [_, name, cluster, address] = &env::args().collect::<Vec<_>>()[..] else {
         return Err("arguments: NAME CLUSTER HTTP_ADDRESS".into());
     };
-    let mut options = Options::new(name, format!("{name}.data"), cluster);
-    options.max_feature_level = env::var("MAX_LEVEL").map_or(Ok(u8::MAX), |it| it.parse())?;
+    let max_level = env::var("MAX_LEVEL").map_or(Ok(u8::MAX), |it| it.parse())?;
+    let options = Options::new(name, format!("{name}.data"), cluster).max_feature_level(max_level);
     if let Some(backup) = env::var_os("RESTORE") {
         tenure_runtime::restore(&options, Queue::default(), tokio::fs::File::open(backup).await?)
             .await?;

@@ -97,8 +97,7 @@ fn refusal(why: &ChangeRefusal) -> pb::ChangeRefused {
         &ChangeRefusal::WouldLoseQuorum { needed, of, reachable } => {
             pb::ChangeRefused { needed, of, reachable, ..only(Reason::WouldLoseQuorum) }
         }
-        ChangeRefusal::Unsafe { why } => {
-            pb::ChangeRefused { why: why.clone(), ..only(Reason::Unsafe) }
-        }
+        // `Unsafe`, and any reason that has no code of its own.
+        other => pb::ChangeRefused { why: other.to_string(), ..only(Reason::Unsafe) },
     }
 }

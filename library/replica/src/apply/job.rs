@@ -47,7 +47,7 @@ impl<M: StateMachine> ApplyJob<M> {
         let ApplyJob { mut state, mut entries, level, compare_entries, max_unsaved_bytes } = self;
         let count = entries.iter().take_while(|it| !needs_admission(&it.entry)).count();
         let outcomes = Vec::with_capacity(count);
-        let mut batch = Entries {
+        let mut batch = Progress {
             entries: &entries.make_contiguous()[..count],
             level,
             max_unsaved_bytes,
@@ -72,8 +72,8 @@ fn needs_admission(entry: &Entry) -> bool {
     )
 }
 
-/// The entries of a batch, and the outcomes of those that have been applied.
-struct Entries<'a, O> {
+/// The entries of a job, and the outcomes of those that have been applied.
+struct Progress<'a, O> {
     entries: &'a [Committed],
     level: FeatureLevel,
     max_unsaved_bytes: u64,
@@ -87,7 +87,7 @@ enum Stop {
     NeedsTransaction,
 }
 
-impl<O> Entries<'_, O> {
+impl<O> Progress<'_, O> {
     fn apply<M: StateMachine<Output = O>>(
         &mut self,
         mut executor: Executor<'_, M>,
@@ -137,7 +137,7 @@ impl<M: StateMachine> State<M> {
             Payload::Configuration(configuration) => removed_between(before, configuration),
             Payload::Empty | Payload::Command(_) => Vec::new(),
         };
-        let mut batch = Entries {
+        let mut batch = Progress {
             entries: &[Committed { entry, removed, is_awaited, is_replay: true }],
             level: FeatureLevel(M::FEATURE_LEVEL),
             max_unsaved_bytes: u64::MAX,
@@ -150,7 +150,7 @@ impl<M: StateMachine> State<M> {
     /// Applies entries, from the first that changes a database on in one transaction.
     fn apply_batch(
         &mut self,
-        batch: &mut Entries<'_, M::Output>,
+        batch: &mut Progress<'_, M::Output>,
         compare_entries: u64,
         effects: &mut Effects,
     ) -> Result<(), ApplyError> {

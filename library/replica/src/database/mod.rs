@@ -169,27 +169,36 @@ impl Ledger {
         })
     }
 
-    /// Marks a database of an earlier cluster as the first state of a new one, with the random `id`.
-    /// Returns the entry id with which the new cluster begins, and the details of the old content.
-    pub(crate) fn adopt<M: StateMachine>(
+    /// Checks that the database has a complete state of an earlier cluster, and returns its
+    /// details.
+    pub(crate) fn check_adoptable<M: StateMachine>(
         &mut self,
-        machine: &mut M,
-        id: u64,
-    ) -> Result<(EntryId, Details), DatabaseError> {
+        machine: &M,
+    ) -> Result<Details, DatabaseError> {
         self.read_receipts(machine)?;
         if self.last_number == 0 || self.replacement.is_some() {
             return Err(DatabaseError::NotAdoptable);
         }
         self.verify_data(machine)?;
+        Ok(self.details.unwrap_or_default())
+    }
+
+    /// Marks that database as the first state of a new cluster, with the random `id`. Returns the
+    /// entry id with which the new cluster begins.
+    pub(crate) fn adopt<M: StateMachine>(
+        &mut self,
+        machine: &mut M,
+        id: u64,
+    ) -> Result<EntryId, DatabaseError> {
         let details = self.details.unwrap_or_default();
         let first = first_after(EntryId::new(self.stamp.index, details.term));
         self.release_receipts();
-        self.write(machine, |ledger, _| {
+        let stamp = |ledger: &mut Ledger, _: &mut dyn Transaction<M>| {
             ledger.stamp = Stamp { index: first.index, hash: id };
             ledger.details = Some(Details { term: first.term, ..details });
-            Ok::<_, DatabaseError>(())
-        })?;
-        Ok((first, details))
+            Ok(())
+        };
+        self.write(machine, stamp).map(|()| first)
     }
 
     // ---- Transactions ---------------------------------------------------------------------------

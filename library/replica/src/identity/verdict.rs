@@ -49,6 +49,7 @@ pub enum Verdict {
 /// The reason why a member rejects a connection with a peer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{}", self.message(&OptionNames::DEFAULT))]
+#[non_exhaustive]
 pub enum Mismatch {
     /// The cluster ids differ.
     Cluster {

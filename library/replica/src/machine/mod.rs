@@ -9,6 +9,7 @@ mod lost_fields;
 mod msgpack;
 pub(crate) mod receipt;
 pub(crate) mod schema;
+mod session_limits;
 pub(crate) mod sessions;
 mod snapshot;
 mod state_machine;

@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 
-use super::sessions::SessionLimits;
+use super::session_limits::SessionLimits;
 
 /// The first byte of a schema whose sessions have limits. Without limits it is 1.
 const HAS_LIMITS: u8 = 2;

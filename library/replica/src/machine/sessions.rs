@@ -12,14 +12,16 @@ mod table;
 use std::time::Duration;
 use std::{fmt, io};
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use tenure_raft::Index;
 
 pub(crate) use self::table::{Seen, SessionTable};
 use super::codec::Codec;
+use super::session_limits::{SessionLimits, micros};
 
 /// The choice of whether a state machine with the output type `O` has client sessions and
-/// idempotency keys, and their limits: see [`StateMachine::SESSIONS`](crate::StateMachine::SESSIONS).
+/// idempotency keys, and their limits: see
+/// [`StateMachine::SESSIONS`](crate::StateMachine::SESSIONS).
 ///
 /// ```
 /// # use std::time::Duration;
@@ -40,44 +42,6 @@ pub(crate) struct OutputCodec<O> {
     pub(crate) decode: fn(&Bytes) -> io::Result<O>,
 }
 
-/// The replicated limits of the session table.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct SessionLimits {
-    session_expiry_us: u64,
-    key_expiry_us: u64,
-    max_keys: u64,
-    max_output_bytes: u64,
-}
-
-impl SessionLimits {
-    const DEFAULT: SessionLimits = SessionLimits {
-        session_expiry_us: micros(Duration::from_hours(24)),
-        key_expiry_us: micros(Duration::from_mins(10)),
-        max_keys: 1 << 20,
-        max_output_bytes: 8 << 20,
-    };
-
-    pub(crate) fn encode(self, out: &mut Vec<u8>) {
-        out.put_u64_le(self.session_expiry_us);
-        out.put_u64_le(self.key_expiry_us);
-        out.put_u64_le(self.max_keys);
-        out.put_u64_le(self.max_output_bytes);
-    }
-
-    pub(crate) fn decode(input: &mut &[u8]) -> Option<SessionLimits> {
-        Some(SessionLimits {
-            session_expiry_us: input.try_get_u64_le().ok()?,
-            key_expiry_us: input.try_get_u64_le().ok()?,
-            max_keys: input.try_get_u64_le().ok()?,
-            max_output_bytes: input.try_get_u64_le().ok()?,
-        })
-    }
-}
-
-const fn micros(duration: Duration) -> u64 {
-    if duration.as_micros() > u64::MAX as u128 { u64::MAX } else { duration.as_micros() as u64 }
-}
-
 impl<O> Sessions<O> {
     /// No sessions.
     pub const DISABLED: Self = Sessions(None, SessionLimits::DEFAULT);
@@ -85,6 +49,11 @@ impl<O> Sessions<O> {
     /// Whether the state machine has sessions.
     pub const fn is_enabled(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// The time for which an idempotency key is remembered.
+    pub const fn key_expiry(&self) -> Duration {
+        Duration::from_micros(self.1.key_expiry_us)
     }
 
     /// Sets the cluster time after its last command at which a session expires; 24 hours by

@@ -1,5 +1,6 @@
 //! The writer and the reader through which a state machine saves and loads its snapshots.
 
+use std::fmt;
 use std::io::{self, Read, Write};
 
 use super::schema::Shape;
@@ -64,5 +65,19 @@ impl<'a> SnapshotReader<'a> {
 impl Read for SnapshotReader<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         self.input.read(out)
+    }
+}
+
+impl fmt::Debug for SnapshotWriter<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("SnapshotWriter");
+        fields.field("feature_level", &self.feature_level).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for SnapshotReader<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("SnapshotReader");
+        fields.field("feature_level", &self.feature_level).finish_non_exhaustive()
     }
 }

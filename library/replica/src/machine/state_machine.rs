@@ -61,8 +61,9 @@ pub trait StateMachine: Send + Sized + 'static {
     /// use `command_level` and [`SnapshotWriter::feature_level`] to stay compatible.
     const FEATURE_LEVEL: u8 = 1;
 
-    /// Whether the machine has client sessions and idempotency keys, with which a command can be retried without being
-    /// applied twice (thesis §6.3). Proposals outside a session are not affected.
+    /// Whether the machine has client sessions and idempotency keys, with which a command can be
+    /// retried without being applied twice (thesis §6.3). Proposals outside a session are not
+    /// affected.
     const SESSIONS: Sessions<Self::Output> = Sessions::DISABLED;
 
     /// Applies a committed command.

@@ -83,6 +83,7 @@ pub enum MemberChange {
 
 /// The reason why a membership change was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ChangeRefusal {
     /// The member does not exist, or was removed.
     #[error("there is no such member")]

@@ -65,6 +65,19 @@ impl Directories {
         Ok(result?)
     }
 
+    /// Whether there is a log, but no checkpoint, vote or entry.
+    pub(crate) fn hold_nothing(
+        &self,
+        log_options: tenure_wal::Options,
+    ) -> Result<bool, StartError> {
+        let has_checkpoint = CheckpointWorker::has_checkpoint(&self.checkpoint_disk()?)
+            .map_err(RecoveryError::from)?;
+        // `prepare_log` fails for a new record if the log contains a vote or an entry.
+        Ok(!has_checkpoint
+            && Wal::exists(&self.log_disk()?)?
+            && self.prepare_log(false, log_options).is_ok())
+    }
+
     /// Runs one step of startup. If the step fails because the disk is full, releases reserved
     /// space and retries: first the space for the next checkpoint, then the log's spare segments.
     /// The caller must not hold the log or checkpoint directory open.
@@ -96,6 +109,25 @@ impl Directories {
             }
         })
     }
+}
+
+/// Returns the settings of the member's log.
+pub(super) fn log_options(options: &Options) -> tenure_wal::Options {
+    let usual = tenure_wal::Options::default();
+    let segment_bytes = options.log_segment_bytes;
+    let first_segment_bytes = usual.first_segment_bytes.min(segment_bytes);
+    let defaults = tenure_wal::Options {
+        first_segment_bytes,
+        segment_bytes,
+        salt: options.host.random(),
+        ..usual
+    };
+    if !options.host.is_simulated() {
+        return defaults;
+    }
+    // Simulations use small segments: each crash copies the disk, and a short run should fill
+    // several segments.
+    tenure_wal::Options { first_segment_bytes: 32 << 10, segment_bytes: 128 << 10, ..defaults }
 }
 
 /// Whether a startup error was caused by a full disk.

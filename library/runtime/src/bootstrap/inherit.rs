@@ -15,8 +15,9 @@ use tenure_replica::{
 };
 
 use super::directories::Directories;
+use super::directories::log_options;
 use super::log_owner;
-use super::open::{log_options, new_record};
+use super::open::new_record;
 use crate::error::StartError;
 use crate::options::Options;
 
@@ -63,6 +64,12 @@ pub struct InheritedMember {
     pub contacts: BTreeMap<NodeId, MemberInfo>,
 }
 
+impl std::fmt::Debug for InheritedMember {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("InheritedMember").finish_non_exhaustive()
+    }
+}
+
 /// Assigns the data directory to a member that migrates from another Raft implementation, by
 /// writing the member's metadata file. The member is then started as usual, with a
 /// [`Predecessor`](crate::unstable::Predecessor).
@@ -104,6 +111,12 @@ pub struct Stopped<M> {
     /// from a term of that implementation, or the state taken over from it has not been compared
     /// with the other members' states yet.
     pub follows_predecessor: bool,
+}
+
+impl<M> std::fmt::Debug for Stopped<M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Stopped").finish_non_exhaustive()
+    }
 }
 
 /// Reads the data directory of a stopped member. `machine` must be in its initial state.

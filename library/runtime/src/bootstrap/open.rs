@@ -7,17 +7,16 @@ use tenure_disk::{AnyDisk, clear_leftovers, keep_space};
 use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_raft::{Configuration, Index, NodeId, Time};
-use tenure_replica::identity::{
-    BootstrapFlags, History, IdentityFault, InitialState, owner_named_by,
-};
+use tenure_replica::identity::{BootstrapFlags, History, InitialState, owner_named_by};
 use tenure_replica::{
     CheckpointWorker, DatabaseError, FirstCheckpoint, IdentityError, MemberInfo, MemberRecord,
-    RecoveryError, Start, Started, State, StateMachine, opaque_paths, prepare_log, recover,
+    RecoveryError, Start, Started, State, StateMachine, opaque_paths, recover,
 };
 
-use crate::bootstrap::directories::Directories;
+use crate::bootstrap::directories::{Directories, log_options};
+use crate::bootstrap::lost::{self, Loss};
 use crate::bootstrap::rivals::Endpoint;
-use crate::bootstrap::{force_new_cluster, join, log_owner, lost};
+use crate::bootstrap::{force_new_cluster, join, log_owner};
 use crate::error::{OptionsError, StartError};
 use crate::options::Options;
 
@@ -97,14 +96,7 @@ async fn rejoiner_record<M: StateMachine>(
     let Some(refused) = MemberRecord::load(&directories.member_disk()?)?.filter(was_refused) else {
         return Ok(None);
     };
-    let has_checkpoint = CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?)
-        .map_err(RecoveryError::from)?;
-    let has_log = tenure_wal::Wal::exists(&directories.log_disk()?)?;
-    // `prepare_log` fails for a new record if the log contains a vote or an entry.
-    if has_checkpoint
-        || !has_log
-        || prepare_log(false, directories.log_disk()?, log_options(options)).is_err()
-    {
+    if !directories.hold_nothing(log_options(options))? {
         return Ok(None);
     }
     match joiner_record::<M>(options, tls).await {
@@ -176,24 +168,6 @@ async fn prepare_restore<M: StateMachine>(
     Ok((directories.checkpoint_disk()?, record.founders))
 }
 
-pub(super) fn log_options(options: &Options) -> tenure_wal::Options {
-    let usual = tenure_wal::Options::default();
-    let segment_bytes = options.log_segment_bytes;
-    let first_segment_bytes = usual.first_segment_bytes.min(segment_bytes);
-    let defaults = tenure_wal::Options {
-        first_segment_bytes,
-        segment_bytes,
-        salt: options.host.random(),
-        ..usual
-    };
-    if !options.host.is_simulated() {
-        return defaults;
-    }
-    // Simulations use small segments: each crash copies the disk, and a short run should fill
-    // several segments.
-    tenure_wal::Options { first_segment_bytes: 32 << 10, segment_bytes: 128 << 10, ..defaults }
-}
-
 /// Checks the format version of the data directory. Call this before any other use of it: only a
 /// program that knows the format can tell which files are leftovers.
 ///
@@ -238,10 +212,10 @@ pub(crate) async fn open<M: StateMachine>(
         State::check_unused(&machine).map_err(RecoveryError::from)?;
     }
     if options.replace_if_lost
-        && is_wiped(options, &endpoint.tls).await?
         && State::check_unused(&machine).is_ok()
+        && let Some(loss) = lost::detect(options, &endpoint.tls).await?
     {
-        return open_replacement(options, machine, endpoint, None).await;
+        return Box::pin(open_replacement(options, machine, endpoint, loss)).await;
     }
     let new = match (options.is_bootstrapped(), options.join_existing) {
         (true, true) => rejoiner_record::<M>(options, &endpoint.tls).await?,
@@ -320,12 +294,18 @@ pub(crate) async fn open<M: StateMachine>(
         && options.replace_if_lost
     {
         drop(member_disk);
-        let cluster_id = Some(start.record.identity.cluster_id);
-        return open_replacement(options, state.into_machine(), endpoint, cluster_id).await;
+        let loss = Loss::Database(start.record.identity);
+        return Box::pin(open_replacement(options, state.into_machine(), endpoint, loss)).await;
     }
     let recovery = recovery?;
     check_owner(options, recovery.configuration(), id)?;
     let started = recovery.start(start, state, Time(0));
+    warn_at_start(&started);
+    Ok(Opened { started, member_disk })
+}
+
+/// Logs what recovery has repaired, and what it could not check.
+fn warn_at_start<M: StateMachine>(started: &Started<M, AnyDisk>) {
     if let Some(torn) = &started.torn_tail {
         tracing::warn!(
             segment = %torn.segment.display(),
@@ -341,26 +321,16 @@ pub(crate) async fn open<M: StateMachine>(
              StateMachine::command_level"
         );
     }
-    Ok(Opened { started, member_disk })
 }
 
-/// Whether this member has run before with a data directory that is lost.
-async fn is_wiped(options: &Options, tls: &Tls) -> Result<bool, StartError> {
-    if !options.is_bootstrapped() {
-        return lost::is_known(options, tls).await;
-    }
-    let record = MemberRecord::load(&Directories::new(options).member_disk()?)?;
-    Ok(matches!(record.and_then(|it| it.fault), Some(IdentityFault::Wiped(_))))
-}
-
-/// Has the member replaced in the cluster with this id, if that is known, and joins it.
+/// Has the member replaced, and joins its cluster.
 async fn open_replacement<M: StateMachine>(
     options: &Options,
     machine: M,
     endpoint: &Endpoint,
-    cluster_id: Option<u64>,
+    loss: Loss,
 ) -> Result<Opened<M>, StartError> {
-    lost::replace(options, &endpoint.tls, cluster_id).await?;
+    lost::replace(options, &endpoint.tls, loss).await?;
     let joining = options.clone().join_existing(true).replace_if_lost(false);
     open_boxed(&joining, machine, endpoint).await
 }

@@ -15,6 +15,7 @@ pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
 /// A piece of a checkpoint, with the checkpoint's metadata.
 #[doc(hidden)]
+#[derive(Debug)]
 pub struct CheckpointChunk {
     /// The checkpoint's metadata, including its last entry and its configuration.
     pub snapshot: Snapshot,

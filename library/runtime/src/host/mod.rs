@@ -82,6 +82,12 @@ pub struct Groups {
     shared: Arc<Shared>,
 }
 
+impl std::fmt::Debug for Groups {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Groups").finish_non_exhaustive()
+    }
+}
+
 struct Shared {
     ports: Ports,
     links: Links,

@@ -8,7 +8,7 @@ use prometheus_client::registry::Registry;
 use tenure_replica::BackupProgress;
 
 /// The metrics of a continuous backup. Times are in microseconds since 1970, and 0 if unknown.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Debug)]
 #[non_exhaustive]
 pub struct BackupMetrics {
     /// The time at which the backup task was started on this member.

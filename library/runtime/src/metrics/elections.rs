@@ -12,7 +12,7 @@ const HINT_WINDOW_US: u64 = 100_000;
 type ByCause = Family<[(&'static str, &'static str); 1], Counter>;
 
 /// Metrics of elections and leader changes.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Debug)]
 pub struct Elections {
     /// The number of leader changes that this member has seen.
     pub leader_changes: Counter,

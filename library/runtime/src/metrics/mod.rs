@@ -23,7 +23,7 @@ pub(crate) use self::peers::{Link, RoundTrips};
 const STALL: Duration = Duration::from_secs(1);
 
 /// The metrics of a member. Clones share the same values.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Metrics {
     /// Metrics of the traffic to and from each peer.

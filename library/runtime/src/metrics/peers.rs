@@ -38,6 +38,12 @@ pub struct PeerMetrics {
     pub round_trips: Family<Labels, Histogram>,
 }
 
+impl std::fmt::Debug for PeerMetrics {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PeerMetrics").finish_non_exhaustive()
+    }
+}
+
 /// The counters and the connection gauge of one peer.
 #[derive(Clone)]
 pub(crate) struct Link {

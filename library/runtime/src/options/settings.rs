@@ -74,10 +74,12 @@ settings! {
     /// Whether a member that has lost its data directory and its database, or only its database, is
     /// replaced at its start. Set it on all members.
     ///
-    /// The member asks the others in `initial_cluster` to remove it, and to add a new member at its
+    /// The member asks the leader to remove it, and to add a new member at its
     /// URLs, which needs a quorum without it. Only then it moves the rest of its data aside, and
     /// joins. It never votes under its old id. If no other member responds, it begins like a
     /// founder, stops when they recognize it, and is replaced at its next start.
+    /// If the leader crashes between the two steps, the start fails until you have added the
+    /// member. A separate `log_dir` is renamed too, so it must not be a mount point.
     replace_if_lost: bool,
     /// Whether this member becomes the only member of its cluster, keeping its whole log. This is
     /// for disaster recovery after the permanent loss of a quorum. The option takes effect once,

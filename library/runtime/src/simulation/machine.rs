@@ -19,6 +19,12 @@ use super::world::{
 #[derive(Clone)]
 pub struct SimulatedWorld(Arc<World>);
 
+impl std::fmt::Debug for SimulatedWorld {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SimulatedWorld").finish_non_exhaustive()
+    }
+}
+
 /// A simulated machine with an IP address and a disk. A machine runs one process at a time.
 #[derive(Clone)]
 pub struct Machine {
@@ -26,8 +32,20 @@ pub struct Machine {
     address: IpAddr,
 }
 
+impl std::fmt::Debug for Machine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Machine").finish_non_exhaustive()
+    }
+}
+
 /// A point-in-time copy of a directory tree, made by [`Machine::copy_directory`].
 pub struct DirectoryCopy(BTreeMap<PathBuf, MemoryDisk>);
+
+impl std::fmt::Debug for DirectoryCopy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DirectoryCopy").finish_non_exhaustive()
+    }
+}
 
 impl SimulatedWorld {
     /// Creates a simulation from a seed. Its time starts now, and follows tokio's clock.

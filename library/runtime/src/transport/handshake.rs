@@ -224,10 +224,13 @@ pub(crate) async fn respond(
             Frame::Handshake(handshake) => handshake,
             Frame::MembersRequest { versions, lost_member, .. } => {
                 check_versions(versions, own_versions).map_err(invalid)?;
-                // A member that is connected has not lost its data: the sender has its options.
+                // A member that is connected to its leader has not lost its data: the sender only
+                // has its options.
                 let is_connected =
                     |id| transport.connections.in_use().any(|it| it.hello.from == id);
-                if let Some(id) = lost_member.filter(|&id| !is_connected(id)) {
+                if let Some(id) = lost_member.filter(|&id| !is_connected(id))
+                    && transport.leadership.borrow().is_leader
+                {
                     // The sender repeats its request.
                     let _ = transport.lost_members.try_send(id);
                 }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::cluster::{in_time, leader, propose, read};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// A state machine that counts its commands, and returns the count with the command.
 #[derive(Default, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ impl StateMachine for Echo {
     type Output = (u64, String);
     type Event = ();
     const SESSIONS: Sessions<Self::Output> = Sessions::ENABLED
-        .expire_after(Duration::from_secs(120))
+        .expire_after(Duration::from_mins(2))
         .expire_keys_after(MINUTE)
         .max_keys(3)
         .max_output_bytes(2_500);
@@ -79,6 +79,18 @@ async fn a_key_is_applied_once_at_any_member_until_it_expires() {
     assert_eq!(with_key(&members[2], "first", "text").await, Ok(1));
     sleep(MINUTE).await;
     assert_eq!(with_key(&members[2], "fourth", "").await, Ok(4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_ends_before_its_key_expires() {
+    let cluster = Cluster::new(1, 3);
+    let members = start(&cluster).await;
+    let number = leader(&members).await;
+    propose(&members[number], String::new()).await;
+    cluster.isolate(number as u8);
+    let call = members[number].propose_idempotent(IdempotencyKey::new("key"), String::new());
+    let result = tokio::time::timeout(MINUTE, call).await;
+    assert!(matches!(result, Ok(Err(SessionError::Failed(ProposeError::Unknown(_))))));
 }
 
 #[tokio::test(start_paused = true)]

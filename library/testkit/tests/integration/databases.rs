@@ -40,14 +40,14 @@ struct Sum {
     directory: PathBuf,
     tables: Tables,
     /// The sum from which the timer is derived.
-    timer_sum: u64,
+    timer_base: u64,
     mistake: Option<Mistake>,
 }
 
 impl Sum {
     fn open(directory: &Path, mistake: Option<Mistake>) -> Sum {
         let tables = read(directory);
-        Sum { directory: directory.to_owned(), timer_sum: tables.sum, tables, mistake }
+        Sum { directory: directory.to_owned(), timer_base: tables.sum, tables, mistake }
     }
 
     fn makes(&self, mistake: Mistake) -> bool {
@@ -124,7 +124,7 @@ impl Database for Sum {
         let text = receipt.bytes.iter().copied().map(char::from).collect();
         assert!(receipts.insert(receipt.number, text).is_none(), "each number is new");
         *receipts = receipts.split_off(&oldest);
-        self.timer_sum = self.tables.sum;
+        self.timer_base = self.tables.sum;
         self.store()
     }
 
@@ -159,7 +159,7 @@ impl Database for Sum {
             self.tables.receipts = before.receipts;
         }
         if !self.makes(Mistake::LoadKeepsTimer) {
-            self.timer_sum = self.tables.sum;
+            self.timer_base = self.tables.sum;
         }
         self.store()
     }
@@ -169,7 +169,7 @@ impl Database for Sum {
     }
 
     fn next_timer(&self) -> Option<ClusterTime> {
-        Some(ClusterTime((1 << 50) + self.timer_sum))
+        Some(ClusterTime((1 << 50) + self.timer_base))
     }
 }
 

@@ -148,7 +148,8 @@ fn refused(refusal: &ChangeRefusal) -> ApiError {
         }
         ChangeRefusal::NoVoters => ApiError::MemberNotEnoughStarted,
         ChangeRefusal::PermissionDenied => ApiError::PermissionDenied,
-        ChangeRefusal::WouldLoseQuorum { .. } | ChangeRefusal::Unsafe { .. } => ApiError::Unhealthy,
+        // `WouldLoseQuorum`, `Unsafe`, and any other reason that etcd has no error for.
+        _ => ApiError::Unhealthy,
     }
 }
 
@@ -161,14 +162,6 @@ fn refused_change(refusal: &ChangeRefusal) -> Status {
             let reason = "remove a read replica, or raise --max-read-replicas on the voters";
             status.metadata_mut().insert(REASON, MetadataValue::from_static(reason));
         }
-        ChangeRefusal::ReadReplica
-        | ChangeRefusal::WouldLoseQuorum { .. }
-        | ChangeRefusal::Unsafe { .. } => {
-            // The reason is plain ASCII text.
-            if let Ok(reason) = refusal.to_string().parse() {
-                status.metadata_mut().insert(REASON, reason);
-            }
-        }
         ChangeRefusal::MemberNotFound
         | ChangeRefusal::PeerUrlExists
         | ChangeRefusal::NotALearner
@@ -176,6 +169,12 @@ fn refused_change(refusal: &ChangeRefusal) -> Status {
         | ChangeRefusal::TooManyLearners
         | ChangeRefusal::NoVoters
         | ChangeRefusal::PermissionDenied => {}
+        _ => {
+            // The reason is plain ASCII text.
+            if let Ok(reason) = refusal.to_string().parse() {
+                status.metadata_mut().insert(REASON, reason);
+            }
+        }
     }
     status
 }

@@ -163,6 +163,7 @@ impl MaintenanceService {
                     ApiError::BadLeaderTransferee.into()
                 }
                 TransferFailure::Failed(failure) => to_status(failure.into()),
+                other => Status::failed_precondition(other.to_string()),
             },
         )?;
         let moved = leadership.wait_for(|leadership| leadership.leader_id == Some(target));

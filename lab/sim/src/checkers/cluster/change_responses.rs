@@ -132,7 +132,7 @@ impl Asked {
             Ok(_) => self.has_response,
             Err(ChangeFailure::Refused(_)) => self.has_response || !self.is_sent,
             Err(ChangeFailure::Failed(_)) => true,
-            Err(ChangeFailure::InvalidUrl(_)) => false,
+            Err(_) => false,
         };
         judge.require(Rule::NoCrossIncarnationReply, is_explained, || {
             format!(
@@ -147,7 +147,7 @@ impl Asked {
         }
         let is_certain = match outcome {
             Err(ChangeFailure::Failed(failure)) => failure.is_certainly_not_executed(),
-            Ok(_) | Err(ChangeFailure::Refused(_) | ChangeFailure::InvalidUrl(_)) => false,
+            Ok(_) | Err(_) => false,
         };
         if !is_certain {
             return Ok(());
@@ -207,7 +207,7 @@ fn check_true(
             *force,
             why,
         ),
-        Err(ChangeFailure::Failed(_) | ChangeFailure::InvalidUrl(_)) => Ok(()),
+        Err(_) => Ok(()),
     }
 }
 
@@ -324,18 +324,7 @@ fn check_refusal(
         }
         // The caller has already accepted a justified `PeerUrlExists`. `Unsafe` is never justified:
         // configured quorums must still intersect, whatever members are added or removed.
-        (
-            ChangeRefusal::PeerUrlExists
-            | ChangeRefusal::Unsafe { .. }
-            | ChangeRefusal::NotALearner
-            | ChangeRefusal::NotCaughtUp
-            | ChangeRefusal::TooManyLearners
-            | ChangeRefusal::TooManyReadReplicas
-            | ChangeRefusal::ReadReplica
-            | ChangeRefusal::NoVoters
-            | ChangeRefusal::PermissionDenied,
-            _,
-        ) => false,
+        _ => false,
     };
     judge.require(Rule::RefusalIsTrue, is_true, || {
         format!("{change:?} is refused: {refusal}, which was not so since")

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use tenure_runtime::causes::DatabaseError;
 use tenure_runtime::testing::Cluster;
-use tenure_runtime::{
-    Failure, Member, Options, SessionError, StartError, StopError, adopt, import,
-};
+use tenure_runtime::{Failure, Member, Options, SessionError, StartError, adopt, import};
 use tokio::time::{sleep, timeout};
 
 use super::machine::Sum;
@@ -161,14 +159,14 @@ async fn members_that_lose_their_database_or_their_volume_replace_themselves() {
     for seed in 0..3 {
         let cluster = Cluster::new(seed, 3);
         let (mut members, _, sum) = replaceable_cluster(&cluster).await;
-        for number in 0..3 {
+        for (number, member) in members.iter_mut().enumerate() {
             cluster.crash(number as u8);
             if (seed as usize + number).is_multiple_of(2) {
                 wipe(&options(&cluster, number));
             }
             let new = start_replaceable(&cluster, number, &Sum::default()).await.unwrap();
-            assert_replaced(&members[number], &new, sum).await;
-            members[number] = new;
+            assert_replaced(member, &new, sum).await;
+            *member = new;
         }
     }
 }
@@ -189,12 +187,16 @@ async fn a_member_is_not_replaced_without_a_quorum_and_keeps_its_log() {
 #[tokio::test(start_paused = true)]
 async fn a_wiped_member_that_starts_in_a_partition_is_replaced_at_its_next_start() {
     let cluster = Cluster::new(1, 3);
-    let (members, _, sum) = replaceable_cluster(&cluster).await;
-    wipe(&options(&cluster, 0));
-    cluster.isolate(0);
-    let wiped = start_replaceable(&cluster, 0, &Sum::default()).await.unwrap();
-    cluster.heal();
-    assert!(matches!(in_time(wiped.stopped()).await, Err(StopError::Refused { .. })));
-    let new = start_replaceable(&cluster, 0, &Sum::default()).await.unwrap();
-    assert_replaced(&members[0], &new, sum).await;
+    let (mut members, _, sum) = replaceable_cluster(&cluster).await;
+    // In the last round, no member remembers the founder's id as anything but removed.
+    for number in [0, 1, 2, 0] {
+        wipe(&options(&cluster, number));
+        cluster.isolate(number as u8);
+        let wiped = start_replaceable(&cluster, number, &Sum::default()).await.unwrap();
+        cluster.heal();
+        in_time(wiped.stopped()).await.unwrap_err();
+        let new = start_replaceable(&cluster, number, &Sum::default()).await.unwrap();
+        assert_replaced(&members[number], &new, sum).await;
+        members[number] = new;
+    }
 }
