@@ -1,0 +1,18 @@
+//! Replicates a redb database.
+//!
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod application;
+mod database;
+mod dump;
+mod query;
+mod tables;
+
+pub use application::{Application, Error};
+pub use database::Redb;
+pub use query::{Query, QueryError};
+/// The version of redb whose types this crate exposes.
+pub use redb;
+pub use tables::{AnyTable, Table, Tables};
