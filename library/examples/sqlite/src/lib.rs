@@ -1,6 +1,6 @@
-//! An application on SQLite that is replicated with `tenure-runtime`: see README.md.
+//! A bank whose SQLite database is replicated with Raft: see README.md.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 pub mod bank;
-pub mod database;
+pub mod routes;

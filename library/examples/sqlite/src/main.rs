@@ -1,66 +1,105 @@
-//! One member of the replicated bank, with a prompt: see README.md.
+//! One member of the replicated bank: see README.md.
 #![forbid(unsafe_code)]
 
-mod prompt;
+use std::env;
+use std::process::ExitCode;
+use std::time::Duration;
 
-use std::error::Error;
-use std::path::PathBuf;
-use std::process::exit;
-
+use axum::BoxError;
 use replicated_sqlite::bank::Bank;
+use replicated_sqlite::routes::{Service, router};
 use tenure_runtime::{Member, Options};
-use tokio::fs::File;
+use tenure_sqlite::Sqlite;
+use tokio::net::TcpListener;
+use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
 
-const USAGE: &str = "usage: replicated-sqlite start|join|import NAME CLUSTER
+const USAGE: &str = "usage: replicated-sqlite dev
+       replicated-sqlite start|join NAME CLUSTER HTTP_ADDRESS
+       replicated-sqlite import|adopt NAME CLUSTER
        replicated-sqlite restore NAME CLUSTER BACKUP";
+/// The time that the requests in flight get to complete in a shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[tokio::main]
-async fn main() {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let Err(error) = run(&arguments).await {
-        eprintln!("{error}");
-        exit(1);
-    }
+async fn main() -> ExitCode {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    let Err(error) = run(&arguments).await else { return ExitCode::SUCCESS };
+    eprintln!("{error}");
+    ExitCode::FAILURE
 }
 
-async fn run(arguments: &[String]) -> Result<(), Box<dyn Error>> {
-    let [action, name, cluster, rest @ ..] = arguments else { return Err(USAGE.into()) };
-    let path = PathBuf::from(format!("{name}.sqlite"));
-    let mut options = Options::new(name, format!("{name}.raft"), cluster).max_command_bytes(4096);
-    if let Ok(entries) = std::env::var("SNAPSHOT_ENTRIES") {
+async fn run(arguments: &[String]) -> Result<(), BoxError> {
+    let [action, name, cluster, rest @ ..] = arguments else {
+        return if arguments == ["dev"] { start_three().await } else { Err(USAGE.into()) };
+    };
+    let open = || Sqlite::<Bank>::open(format!("{name}.sqlite"));
+    let mut options = Options::new(name, format!("{name}.raft"), cluster)
+        .max_command_bytes(4096)
+        .replace_if_lost(true);
+    if let Ok(entries) = env::var("SNAPSHOT_ENTRIES") {
         let entries = entries.parse()?;
         options = options.snapshot_entries(entries).catch_up_entries(entries / 2);
     }
     match (action.as_str(), rest) {
-        ("start", []) => serve(options, Bank::open(&path)?).await?,
-        ("join", []) => serve(options.join_existing(true), Bank::open(&path)?).await?,
-        ("import", []) => {
-            // A file that was just copied here may not be on disk yet. It must be closed again
-            // before SQLite locks it.
-            let synced = std::fs::File::open(&path).and_then(|file| file.sync_all());
-            synced.map_err(|error| format!("{}: {error}", path.display()))?;
-            tenure_runtime::import(&options, Bank::open(&path)?).await?;
-        }
+        ("start", [address]) => serve(options, open()?, address).await?,
+        ("join", [address]) => serve(options.join_existing(true), open()?, address).await?,
+        ("import", []) => tenure_runtime::import(&options, open()?).await?,
+        ("adopt", []) => tenure_runtime::adopt(&options, open()?).await?,
         ("restore", [backup]) => {
-            let backup = File::open(backup).await?;
-            tenure_runtime::restore(&options, Bank::open(&path)?, backup).await?;
+            let backup = tokio::fs::File::open(backup).await?;
+            tenure_runtime::restore(&options, open()?, backup).await?;
         }
         _ => return Err(USAGE.into()),
     }
     Ok(())
 }
 
-/// Runs a member until the standard input ends, or the member stops.
-async fn serve(options: Options, bank: Bank) -> Result<(), Box<dyn Error>> {
-    let reader = bank.database().reader()?;
-    let member = Member::start(options, bank).await?;
-    let watched = member.clone();
-    tokio::spawn(async move {
-        if let Err(error) = watched.stopped().await {
-            eprintln!("{error}");
-            exit(1);
-        }
-    });
-    prompt::run(&member, reader).await?;
+/// Runs a member and its HTTP server, until a signal arrives or the member has to stop.
+async fn serve(options: Options, database: Sqlite<Bank>, address: &str) -> Result<(), BoxError> {
+    let admin_token = env::var("ADMIN_TOKEN").map_err(|_| "ADMIN_TOKEN must be set")?;
+    let listener = TcpListener::bind(address).await?;
+    let url = format!("http://{}", listener.local_addr()?);
+    let member = Member::start(options.client_urls(vec![url.clone()]), database).await?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    println!("process {} serves {url}", std::process::id());
+
+    let shutdown = CancellationToken::new();
+    let service = Service { member: member.clone(), admin_token, shutdown: shutdown.clone() };
+    let server = axum::serve(listener, router(service));
+    let server = server.with_graceful_shutdown(shutdown.clone().cancelled_owned());
+    let server = tokio::spawn(server.into_future());
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+        result = member.stopped() => result?,
+    }
+    // The requests in flight need the member, so it stops last.
+    shutdown.cancel();
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, server).await;
     Ok(member.shutdown().await?)
+}
+
+/// Starts three members as processes in the current directory, and waits until all have ended.
+async fn start_three() -> Result<(), BoxError> {
+    let cluster = "a=http://127.0.0.1:27031,b=http://127.0.0.1:27032,c=http://127.0.0.1:27033";
+    let mut processes = Vec::new();
+    for (name, port) in [("a", 28031), ("b", 28032), ("c", 28033)] {
+        let mut command = Command::new(env::current_exe()?);
+        command.args(["start", name, cluster, &format!("127.0.0.1:{port}")]);
+        processes.push(command.env("ADMIN_TOKEN", "dev").kill_on_drop(true).spawn()?);
+    }
+    // Ctrl-C reaches the members too, which then shut down by themselves.
+    let _interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    for process in &mut processes {
+        tokio::select! {
+            status = process.wait() => drop(status?),
+            _ = terminate.recv() => break,
+        }
+    }
+    Ok(())
 }

@@ -1,7 +1,7 @@
-//! Tests of the SQLite layer, the application and the program. They need `sqlite3` and `strace`.
+//! Tests of the application and the program. They need `sqlite3`.
 
 mod bank;
-mod database;
+mod process;
 mod processes;
 
 use std::path::Path;

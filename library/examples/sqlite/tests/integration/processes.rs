@@ -1,111 +1,68 @@
 //! Runs members as real processes, and kills them with SIGKILL.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Lines, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
-use replicated_sqlite::bank::SCHEMA;
+use replicated_sqlite::bank::Bank;
+use serde_json::{Value, json};
 use tempfile::tempdir;
+use tenure_sqlite::{Application, rusqlite};
 
+use crate::process::{NAMES, Process, other_program, program, wait_until};
 use crate::sqlite3;
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The data to import. It exceeds SQLite's cache, so a load writes to the WAL before its commit.
 const DATA: &str = "INSERT INTO account VALUES (1, 'ann', 1000), (2, 'bob', 0);
     INSERT INTO transfer SELECT -value, 2, 1, 1 << 62 FROM generate_series(1, 150000)";
 
-/// Returns the command line of the member `number`, in a cluster of `size` members.
-fn program(directory: &Path, action: &str, number: usize, size: usize) -> Command {
-    let urls = NAMES.map(|name| format!("{name}=unix://{name}.sock"));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_replicated-sqlite"));
-    command.args([action, NAMES[number], &urls[..size].join(",")]).current_dir(directory);
-    command.env("SNAPSHOT_ENTRIES", "20").env("TMPDIR", directory);
-    command
+fn deposit() -> Value {
+    json!({ "Deposit": { "account": 2, "amount": 1 } })
 }
 
-#[track_caller]
-fn wait_until(mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < Duration::from_secs(120), "timed out");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+fn hold(seconds: u32) -> Value {
+    json!({ "Hold": { "id": 1, "account": 2, "amount": 1, "seconds": seconds } })
 }
 
-struct Process {
-    child: Child,
-    output: Lines<BufReader<ChildStdout>>,
+fn start(directory: &Path, number: usize) -> Process {
+    Process::serve(program(directory, "start", number, 3))
 }
 
-impl Process {
-    fn spawn(mut command: Command) -> Process {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let output = BufReader::new(child.stdout.take().unwrap()).lines();
-        Process { child, output }
-    }
-
-    fn send(&mut self, request: impl AsRef<[u8]>) {
-        self.child.stdin.as_mut().unwrap().write_all(&[request.as_ref(), b"\n"].concat()).unwrap();
-    }
-
-    fn receive(&mut self) -> Result<Vec<String>, String> {
-        let mut rows = Vec::new();
-        loop {
-            let line = self.output.next().expect("the member is running").unwrap();
-            match line.as_str() {
-                "ok" => return Ok(rows),
-                _ if line.starts_with("error") => return Err(line),
-                _ => rows.push(line),
-            }
-        }
-    }
-
-    fn run(&mut self, request: impl AsRef<[u8]>) -> Result<Vec<String>, String> {
-        self.send(request);
-        self.receive()
-    }
-
-    /// Repeats a request until it succeeds, for example after an election.
-    fn retry(&mut self, request: &str) -> Vec<String> {
-        let mut rows = None;
-        wait_until(|| {
-            rows = self.run(request).ok();
-            rows.is_some()
-        });
-        rows.unwrap()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-    }
+fn start_with_account(directory: &Path) -> Vec<Process> {
+    let members: Vec<_> = (0..3).map(|number| start(directory, number)).collect();
+    members[0].execute("open", &json!({ "Open": { "id": 2, "name": "bob", "balance": 0 } }));
+    members
 }
 
 /// Imports a database, and adds two members, which are killed while they load it.
 fn import_and_grow(directory: &Path) -> Vec<Process> {
     let path = directory.join("a.sqlite");
-    sqlite3(&path, &["PRAGMA page_size = 1024", SCHEMA, DATA]);
+    sqlite3(&path, &["PRAGMA page_size = 1024", Bank::SCHEMA, DATA]);
+    let mut database = rusqlite::Connection::open(&path).unwrap();
+    let transaction = database.transaction().unwrap();
+    Bank::on_upgrade(&transaction, &mut Default::default()).unwrap();
+    transaction.commit().unwrap();
+    drop(database);
     let original = fs::read(&path).unwrap();
-    let refusal = program(directory, "start", 0, 1).output().unwrap();
+    let refusal = program(directory, "start", 0, 3).arg("127.0.0.1:0").output().unwrap();
     assert!(String::from_utf8_lossy(&refusal.stderr).contains("`import`"), "{refusal:?}");
     assert!(fs::read(&path).unwrap() == original, "a refused database is unchanged");
 
     assert!(program(directory, "import", 0, 1).status().unwrap().success());
-    let mut members = vec![Process::spawn(program(directory, "start", 0, 1))];
+    let mut members = vec![Process::serve(program(directory, "start", 0, 1))];
     for (number, name) in NAMES.iter().enumerate().skip(1) {
-        members[0].retry(&format!("add unix://{name}.sock"));
-        let join = || Process::spawn(program(directory, "join", number, number + 1));
+        members[0].admin("GET /admin/health", "");
+        members[0]
+            .admin("POST /admin/members", &format!(r#"{{"peer_url": "unix://{name}.sock"}}"#));
+        let join = || Process::serve(program(directory, "join", number, number + 1));
         let loading = join();
         let wal = directory.join(format!("{name}.sqlite-wal"));
         wait_until(|| wal.metadata().is_ok_and(|file| file.len() > 200_000));
         drop(loading);
         members.push(join());
-        assert_eq!(members[number].retry("accounts"), ["1 ann 1000", "2 bob 0"]);
-        wait_until(|| members[0].retry("members").iter().all(|line| line.ends_with("voter")));
+        assert_eq!(members[number].balances(), [1000, 0]);
+        members[0].wait_for_voters(number + 1);
     }
     members
 }
@@ -113,55 +70,163 @@ fn import_and_grow(directory: &Path) -> Vec<Process> {
 #[test]
 fn a_database_is_imported_replicated_backed_up_and_restored_under_kills() {
     let old = tempdir().unwrap();
-    let start = |directory, number| Process::spawn(program(directory, "start", number, 3));
     let mut members = import_and_grow(old.path());
     let mut balance = 0;
     // The first victim catches up from the log. The others miss enough to need a snapshot.
     for (victim, deposits) in [(0, 5), (1, 100), (2, 100)] {
-        let mut doomed = Some(members.remove(0));
-        (0..deposits).for_each(|_| members[0].send("deposit 2 1"));
+        let doomed = members.remove(0);
+        let header = format!("Idempotency-Key: {}", balance + 1);
+        let _in_flight = doomed.send("POST /commands", &header, &deposit().to_string());
+        drop(doomed);
         for _ in 0..deposits {
             balance += 1;
-            assert_eq!(members[0].receive().unwrap(), [balance.to_string()]);
-            drop(doomed.take());
+            assert_eq!(members[0].execute(&balance.to_string(), &deposit()), balance);
         }
         members.push(start(old.path(), victim));
-        assert_eq!(members[2].retry("accounts")[1], format!("2 bob {balance}"));
+        assert_eq!(members[2].execute("1", &deposit()), 1);
     }
     members.clear();
     members.extend([0, 1, 2].map(|number| start(old.path(), number)));
-    assert_eq!(members[0].run("transfer 1 1 2 95").unwrap(), ["905"]);
-    members[1].retry("accounts");
-    members[1].run("backup bank.backup").unwrap();
+    let backup = members[1].retry("GET /admin/backup", "Authorization: Bearer secret", "");
     members.clear();
-    for file in fs::read_dir(old.path()).unwrap() {
-        let path = file.unwrap().path();
-        let expected = ["sqlite", "sqlite-wal", "sqlite-shm", "raft", "sock", "backup"];
-        assert!(expected.iter().any(|it| path.extension() == Some(it.as_ref())), "{path:?}");
-    }
 
     let new = tempdir().unwrap();
+    fs::write(new.path().join("backup"), backup).unwrap();
     for number in 0..3 {
-        let mut restore = program(new.path(), "restore", number, 3);
-        assert!(restore.arg(old.path().join("bank.backup")).status().unwrap().success());
+        assert!(
+            program(new.path(), "restore", number, 3).arg("backup").status().unwrap().success()
+        );
     }
-    for member in &mut [0, 1, 2].map(|number| start(new.path(), number)) {
-        assert_eq!(member.retry("accounts"), ["1 ann 905", "2 bob 300"]);
+    for member in &[0, 1, 2].map(|number| start(new.path(), number)) {
+        assert_eq!(member.execute("7", &deposit()), 7);
+        assert_eq!(member.balances(), [1000, 205]);
     }
     let hash = |path: &Path| sqlite3(path, &[".sha3sum transfer", "PRAGMA integrity_check"]);
     assert_eq!(hash(&new.path().join("c.sqlite")), hash(&old.path().join("a.sqlite")));
 }
 
 #[test]
-fn malformed_requests_get_errors() {
+fn members_that_lose_their_files_are_replaced_and_the_last_database_is_adopted() {
     let directory = tempdir().unwrap();
-    let mut member = Process::spawn(program(directory.path(), "start", 0, 1));
-    assert_eq!(member.run("open 1 ann 5").unwrap(), ["5"]);
-    let huge = format!("open 2 {} 0", "x".repeat(100_000));
-    let requests: [&[u8]; 5] =
-        [b"", b"\xff", b"deposit 1 9223372036854775808", b"backup a.sqlite", huge.as_bytes()];
-    for request in requests {
-        member.run(request).unwrap_err();
+    let mut members = start_with_account(directory.path());
+    for balance in 1..=50 {
+        members[0].execute(&balance.to_string(), &deposit());
     }
-    assert_eq!(member.run("deposit 1 1").unwrap(), ["6"]);
+    let remove = |pattern: &str| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("rm -r {pattern}")]).current_dir(directory.path());
+        assert!(shell.status().unwrap().success());
+    };
+    for (number, lost) in ["a.sqlite*", "b.sqlite* b.raft", "c.sqlite*"].into_iter().enumerate() {
+        drop(members.remove(0));
+        remove(lost);
+        members.push(start(directory.path(), number));
+        assert_eq!(members[2].balances(), [50]);
+        members[2].wait_for_voters(3);
+    }
+    assert_eq!(members[0].execute("hold", &hold(3)), 49);
+    members.clear();
+    remove("*.raft");
+    assert!(program(directory.path(), "adopt", 0, 1).status().unwrap().success());
+    let member = Process::serve(program(directory.path(), "start", 0, 1));
+    wait_until(|| member.balances() == [50]);
+}
+
+#[test]
+fn events_are_streamed_until_a_graceful_shutdown() {
+    let directory = tempdir().unwrap();
+    let mut members = start_with_account(directory.path());
+    members[1].balances();
+    let lines = BufReader::new(members[1].send("GET /events", "A: b", "")).lines();
+    let mut events =
+        lines.filter_map(|line| Some(line.unwrap().strip_prefix("data: ")?.to_owned()));
+    assert_eq!(events.next().unwrap(), r#"[{"account":2,"balance":0}]"#);
+    members[2].execute("deposit", &deposit());
+    members[2].execute("hold", &hold(1));
+    for balance in [1, 0, 1] {
+        assert_eq!(events.next().unwrap(), format!(r#"{{"account":2,"balance":{balance}}}"#));
+    }
+    let terminate = format!("kill {}", members[1].child.id());
+    assert!(Command::new("sh").args(["-c", &terminate]).status().unwrap().success());
+    assert_eq!(events.next(), None);
+    assert!(members[1].child.wait().unwrap().success());
+}
+
+#[test]
+fn bad_requests_get_errors() {
+    let directory = tempdir().unwrap();
+    let members = start_with_account(directory.path());
+    let huge = json!({ "Open": { "id": 3, "name": "x".repeat(100_000), "balance": 0 } });
+    for (request, header, body, status) in [
+        ("GET /admin/backup", "Authorization: Bearer wrong", String::new(), 401),
+        ("POST /commands", "A: b", deposit().to_string(), 400),
+        ("POST /commands", "Idempotency-Key: 1", "{".to_owned(), 400),
+        ("POST /commands", "Idempotency-Key: open", deposit().to_string(), 422),
+        ("POST /commands", "Idempotency-Key: 2", huge.to_string(), 422),
+        ("POST /commands", "Idempotency-Key: 3", hold(1).to_string(), 409),
+    ] {
+        assert_eq!(members[1].call(request, header, &body).0, status, "{header}");
+    }
+}
+
+/// Sends a request to the prompt of the example of version 0.1, and returns its first line.
+fn ask(process: &mut Process, request: &str) -> String {
+    writeln!(process.child.stdin.as_mut().unwrap(), "{request}").unwrap();
+    let lines = BufReader::new(process.child.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
+    let mut response = Vec::new();
+    for line in lines {
+        let is_last = line == "ok" || line.starts_with("error");
+        response.push(line);
+        if is_last {
+            break;
+        }
+    }
+    response.into_iter().next().expect("the member is running")
+}
+
+#[test]
+#[ignore = "needs the example of version 0.1 in OLD_EXAMPLE: see the stage `embedding`"]
+fn a_cluster_of_version_0_1_is_upgraded_one_member_at_a_time() {
+    let path = std::env::var("OLD_EXAMPLE").unwrap();
+    let directory = tempdir().unwrap();
+    let start_old = |number| {
+        let mut command = other_program(&path, directory.path(), "start", number, 3);
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        Process { child, address: String::new() }
+    };
+    let mut balance = 0;
+    let mut deposit_at = |member: &mut Process, count| {
+        for _ in 0..count {
+            balance += 1;
+            assert_eq!(ask(member, "deposit 2 1"), balance.to_string());
+        }
+        balance
+    };
+    let [mut a, b, mut c] = [0, 1, 2].map(start_old);
+    assert_eq!(ask(&mut a, "open 2 bob 0"), "0");
+    deposit_at(&mut a, 30);
+
+    // Each member misses enough to need a snapshot, the last one from the new release.
+    drop(a);
+    let sum = deposit_at(&mut c, 100);
+    let a = start(directory.path(), 0);
+    assert_eq!(a.balances(), [sum]);
+    assert_eq!(a.call("POST /commands", "Idempotency-Key: 1", &deposit().to_string()).0, 422);
+    drop(b);
+    let sum = deposit_at(&mut c, 100);
+    let b = start(directory.path(), 1);
+    assert_eq!(b.balances(), [sum]);
+    drop(c);
+    for priority in 0..100 {
+        a.admin("GET /admin/health", "");
+        a.admin("PATCH /admin/members/a", &format!(r#"{{"election_priority": {priority}}}"#));
+    }
+    let sum = deposit_at(&mut start_old(2), 30);
+
+    let c = start(directory.path(), 2);
+    wait_until(|| {
+        [&a, &b, &c].iter().all(|it| it.admin("GET /admin/status", "")["feature_level"] == 2)
+    });
+    assert_eq!([&a, &b, &c].map(|member| member.execute("1", &hold(1))), [sum - 1; 3]);
+    wait_until(|| c.balances() == [sum]);
 }
