@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use tenure_runtime::{Member, Options};
+use tenure_sqlite::Sqlite;
 use tokio::task::JoinSet;
 
 use crate::counters::Counters;
@@ -86,7 +87,7 @@ struct Tally {
 }
 
 /// Returns the response to `wait`.
-async fn run_writers(member: Member<Counters>) -> String {
+async fn run_writers(member: Member<Sqlite<Counters>>) -> String {
     let start = Instant::now();
     let writers: JoinSet<_> = std::iter::repeat_n(member, WRITERS).map(write).collect();
     let tallies = writers.join_all().await;
@@ -96,7 +97,7 @@ async fn run_writers(member: Member<Counters>) -> String {
     format!("{count} {failures} {} {}", start.elapsed().as_secs_f64(), longest.as_secs_f64())
 }
 
-async fn write(member: Member<Counters>) -> Tally {
+async fn write(member: Member<Sqlite<Counters>>) -> Tally {
     let mut tally = Tally::default();
     while let number @ 1.. = REMAINING.fetch_sub(1, Ordering::Relaxed) {
         let start = Instant::now();

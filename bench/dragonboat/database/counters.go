@@ -43,7 +43,7 @@ type connection struct {
 	statements map[string]*C.sqlite3_stmt
 }
 
-// connect opens the database with the settings of library/examples/sqlite.
+// connect opens the database with the settings of library/integrations/sqlite.
 func connect() *connection {
 	c := &connection{statements: map[string]*C.sqlite3_stmt{}}
 	path := C.CString("db.sqlite")
