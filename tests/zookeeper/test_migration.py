@@ -180,6 +180,11 @@ def test_a_refused_or_interrupted_migration_leaves_zookeeper_usable(sandbox):
 
     site.zookeeper.start()
     migration = site.import_ahead()
+    migration.send_signal(signal.SIGTERM)
+    with pytest.raises(AssertionError, match="can be started again: interrupted"):
+        migration.finish()
+
+    migration = site.import_ahead()
     site.zookeeper.kill()
     migration.send_signal(signal.SIGKILL)
     site.zookeeper.start()

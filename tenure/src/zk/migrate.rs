@@ -1,6 +1,7 @@
 //! `tenure zk migrate`: takes over from a running ZooKeeper ensemble, with its sessions.
 
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -8,6 +9,7 @@ use clap::Args;
 use tenure_zookeeper::Client;
 use tenure_zookeeper::import::{Database, Migration, ServerFiles};
 use tenure_zookeeper::site::ZooCfg;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
 use crate::stdout;
@@ -67,7 +69,8 @@ pub(super) async fn run(
     if command.is_none() {
         migration.check_stopped().await.context("there is no --cutover-command")?;
     }
-    let mut client = connect.await?;
+    let mut client =
+        connect.await.context("if a migration has completed, the import port is closed")?;
     let result = take_over(migration, &mut client, command).await;
     // Unless the import has completed, this undoes it.
     client.close().await;
@@ -79,7 +82,12 @@ async fn take_over(
     client: &mut Client,
     command: Option<&str>,
 ) -> anyhow::Result<()> {
-    migration.import_ahead(client).await?;
+    // No signal interrupts the last step, after which the outcome would be unknown.
+    let mut interruption = pin!(interruption()?);
+    tokio::select! {
+        imported = migration.import_ahead(client) => imported?,
+        error = &mut interruption => return Err(error.context("ZooKeeper has not been stopped")),
+    }
     let printed = migration.database().warnings.clone();
     stdout::print_line("imported the tree ahead; cutting over");
     let started = Instant::now();
@@ -94,6 +102,12 @@ async fn take_over(
         migration.check_stopped().await?;
         let read = spawn_blocking(move || migration.catch_up().map(|()| migration));
         Ok((read.await??, stopped))
+    };
+    let read = async {
+        tokio::select! {
+            result = read => result,
+            error = interruption => Err(error),
+        }
     };
     let (migration, stopped) = client
         .keep_alive(read)
@@ -115,6 +129,20 @@ async fn take_over(
         started.elapsed().saturating_sub(stopped),
     ));
     Ok(())
+}
+
+/// Returns a future that waits for SIGINT or SIGTERM, which no longer end the process by
+/// themselves.
+fn interruption() -> std::io::Result<impl Future<Output = anyhow::Error>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+        anyhow::anyhow!("interrupted")
+    })
 }
 
 /// Times the work that would follow ZooKeeper's stop, and fails if sessions would not survive it.
