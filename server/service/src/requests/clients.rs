@@ -136,8 +136,11 @@ impl Service {
     /// Fails if the caller is not root.
     pub fn disconnect_user(&self, name: &str) -> Result<Disconnected, Error> {
         self.permit_root()?;
-        let streams = self.watches().end_streams_of(name);
+        // Both are selected before either ends: a client that loses one gives up the other.
+        let open_streams = self.watches().streams_of(name);
         let connections = self.memory().disconnect_user(name);
+        self.watches().end_streams(&open_streams);
+        let streams = open_streams.len() as u64;
         note(|record| {
             let name = escape_key(name.as_bytes());
             record.detail = format!("user {name}, connections {connections}, streams {streams}");

@@ -139,13 +139,16 @@ impl Hub {
         &self.census
     }
 
-    /// Ends the streams of the user `name`, and returns their number.
-    pub(crate) fn end_streams_of(&self, name: &str) -> u64 {
-        let streams = self.census.streams_of(name);
-        for &stream in &streams {
+    /// Returns the open streams of the user `name`.
+    pub(crate) fn streams_of(&self, name: &str) -> Vec<StreamId> {
+        self.census.streams_of(name)
+    }
+
+    /// Ends the given streams, unless they have ended already.
+    pub(crate) fn end_streams(&self, streams: &[StreamId]) {
+        for &stream in streams {
             self.send(WatchCommand::End { stream, why: Error::Revoked });
         }
-        streams.len() as u64
     }
 
     /// Sends a command to the dispatcher.

@@ -196,6 +196,8 @@ async fn a_stream_ends_when_its_user_loses_the_permission_or_is_disconnected() {
     let [ann, bob, eve] = &mut streams;
     assert_eq!(ann.next().await, Err(Error::Revoked));
     assert!(bob.next().await.is_ok() && eve.next().await.is_ok());
-    assert_eq!(hub.end_streams_of("eve"), 1);
+    let streams = hub.streams_of("eve");
+    assert_eq!(streams.len(), 1);
+    hub.end_streams(&streams);
     assert_eq!(eve.next().await, Err(Error::Revoked));
 }
