@@ -76,7 +76,7 @@ pub enum CheckpointJob<M> {
 /// A job for the copies of a state machine's database, which followers and backups read.
 #[derive(Clone, Debug)]
 pub enum CopyJob<M> {
-    /// Open a [view](crate::StateMachine::view) of this state, which is the newest checkpoint's.
+    /// Open a [view](crate::Database::view) of this state, which is the newest checkpoint's.
     OpenView(Box<State<M>>),
     /// Write the open view to a file, and add that file to the newest checkpoint.
     Write,
