@@ -98,8 +98,8 @@ pub struct Hello {
     pub cluster_id: u64,
     #[prost(fixed64, tag = "2")]
     pub from: u64,
-    /// The id of the sender's data directory. A new id under a known member id means that the
-    /// member has lost its disk.
+    /// The id of the sender's data directory. A new id under a known member id means that the member
+    /// has lost its disk.
     #[prost(fixed64, tag = "3")]
     pub directory_id: u64,
     #[prost(message, optional, tag = "4")]
@@ -157,8 +157,7 @@ pub struct Pin {
     pub directory_id: u64,
     #[prost(message, optional, tag = "2")]
     pub incarnation: ::core::option::Option<Incarnation>,
-    /// The latest term in which the peer acknowledged entries. `index` is the last of those
-    /// entries.
+    /// The latest term in which the peer acknowledged entries. `index` is the last of those entries.
     #[prost(uint64, tag = "3")]
     pub term: u64,
     #[prost(uint64, tag = "4")]
@@ -169,8 +168,8 @@ pub struct Pin {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HandshakeReply {
-    /// The responder's identity. Absent if the two members have no common protocol version, or
-    /// belong to different clusters.
+    /// The responder's identity. Absent if the two members have no common protocol version, or belong
+    /// to different clusters.
     #[prost(message, optional, tag = "3")]
     pub hello: ::core::option::Option<Hello>,
     /// The reason for rejecting the connection, for logging. Absent if the connection is accepted.
@@ -568,8 +567,8 @@ pub struct Forward {
     pub oldest_attempt: u64,
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub commands: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// Whether the sender asks for a ForwardApplied for each command. Version 0.1.0 neither sets
-    /// this field nor reads it, and so never receives that frame.
+    /// Whether the sender asks for a ForwardApplied for each command. Version 0.1.0 neither sets this
+    /// field nor reads it, and so never receives that frame.
     #[prost(bool, tag = "5")]
     pub is_urgent: bool,
 }
@@ -772,8 +771,8 @@ pub mod repair {
         Request(::prost::bytes::Bytes),
         #[prost(bytes, tag = "2")]
         Response(::prost::bytes::Bytes),
-        /// The index of an entry that the sender cannot apply. The sender needs a snapshot that
-        /// covers it.
+        /// The index of an entry that the sender cannot apply. The sender needs a snapshot that covers
+        /// it.
         #[prost(uint64, tag = "3")]
         NeedsSnapshot(u64),
         /// The index of the sender's last checkpoint. The sender needs a later entry for its next
@@ -867,8 +866,8 @@ pub struct AddMember {
     pub id: u64,
     #[prost(string, repeated, tag = "2")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The number of votes that the learner gets automatically once it has caught up; 0 if it must
-    /// be promoted explicitly.
+    /// The number of votes that the learner gets automatically once it has caught up; 0 if it must be
+    /// promoted explicitly.
     #[prost(uint32, tag = "3")]
     pub votes: u32,
     /// Whether the learner is a read replica, which is never promoted. Then `votes` is 0.
@@ -1137,8 +1136,7 @@ pub struct LatencyReply {
     pub scheduling_us: u32,
     #[prost(bool, tag = "7")]
     pub can_lead: bool,
-    /// The time since any bytes of an entry or a snapshot arrived; absent while the responder is
-    /// busy.
+    /// The time since any bytes of an entry or a snapshot arrived; absent while the responder is busy.
     #[prost(uint64, optional, tag = "8")]
     pub idle_us: ::core::option::Option<u64>,
     /// The attempt number of the oldest unfinished write that was forwarded to the prober.
