@@ -207,6 +207,7 @@ impl<M: StateMachine> EventLoop<M> {
             batch.inputs.push(input);
         }
         batch.returned.extend(std::iter::from_fn(|| workers.returned.try_recv().ok()));
+        callers.take_queued(&mut batch.requests);
     }
 
     fn on_request(&mut self, now: Time, request: Request<M>) {

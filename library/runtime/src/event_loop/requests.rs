@@ -5,6 +5,9 @@
 //! collects the requests of one scheduler turn and forwards them together. The event loop returns
 //! the responses of a batch together, and a second task distributes them.
 
+use std::future::poll_fn;
+use std::task::Poll;
+
 use bytes::Bytes;
 use tenure_raft::{NodeId, TransferError};
 use tenure_replica::{
@@ -133,6 +136,15 @@ impl<M: StateMachine> Callers<M> {
         (sender, Callers { requests, responses, batch: Vec::new() })
     }
 
+    /// Adds queued batches to `requests`, so that they share one round of replication.
+    pub(super) fn take_queued(&mut self, requests: &mut Vec<Request<M>>) {
+        while requests.len() < MAX_BATCH
+            && let Ok(batch) = self.requests.try_recv()
+        {
+            requests.extend(batch);
+        }
+    }
+
     /// Sends the responses of the current batch. The channel needs no bound, because there is at
     /// most one response for each admitted request.
     pub(super) fn flush(&mut self) {
@@ -149,11 +161,34 @@ impl<M: StateMachine> Callers<M> {
 async fn collect<R>(mut single: mpsc::Receiver<R>, batches: mpsc::Sender<Vec<R>>) {
     loop {
         let mut batch = Vec::new();
-        if single.recv_many(&mut batch, MAX_BATCH).await == 0 || batches.send(batch).await.is_err()
+        if single.recv_many(&mut batch, MAX_BATCH).await == 0 {
+            return;
+        }
+        // A multi-threaded runtime runs this task right after the first caller that wakes it.
+        requeue().await;
+        while batch.len() < MAX_BATCH
+            && let Ok(request) = single.try_recv()
         {
+            batch.push(request);
+        }
+        if batches.send(batch).await.is_err() {
             return;
         }
     }
+}
+
+/// Moves the current task to the end of its run queue. `tokio::task::yield_now` would also poll for
+/// I/O, which is a system call.
+async fn requeue() {
+    let mut is_requeued = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut is_requeued, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Delivers each response to its caller, until the event loop has ended.
@@ -174,16 +209,21 @@ async fn distribute<O>(mut ready: mpsc::UnboundedReceiver<Vec<Response<O>>>) {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn requests_of_one_scheduler_turn_are_batched() {
         let (sender, single) = mpsc::channel(MAX_WAITING);
         let (batches, mut requests) = mpsc::channel(MAX_BATCHES);
-        tokio::spawn(collect(single, batches));
-        for number in 0..100 {
-            let sender = sender.clone();
-            tokio::spawn(async move { sender.send(number).await });
-        }
-        assert_eq!(requests.recv().await, Some((0..100).collect()));
+        let callers = sender.clone();
+        // On the worker thread, so that all callers are ready before the first of them runs.
+        tokio::spawn(async move {
+            tokio::spawn(collect(single, batches));
+            tokio::task::yield_now().await;
+            for number in 0..100 {
+                let sender = callers.clone();
+                tokio::spawn(async move { sender.send(number).await });
+            }
+        });
+        assert_eq!(requests.recv().await.map(|batch| batch.len()), Some(100));
         drop(requests);
         sender.send(0).await.expect("it is noticed with the next request");
         sender.closed().await;
