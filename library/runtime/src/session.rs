@@ -47,7 +47,10 @@ impl FromStr for SessionId {
             (!id.is_key()).then_some(SessionId { group, id })
         };
         let is_complete = text.len() == 40 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        parse().filter(|_| is_complete).ok_or(ParseSessionIdError)
+        if !is_complete {
+            return Err(ParseSessionIdError);
+        }
+        parse().ok_or(ParseSessionIdError)
     }
 }
 

@@ -79,7 +79,9 @@ impl MemberDirectory {
     /// Returns the directory for the member's next process.
     pub(crate) fn reopen(&mut self) -> &Path {
         self.before_sync();
-        if let Some(image) = self.crashed.take().filter(|_| self.directory.0.is_some()) {
+        if let Some(image) = self.crashed.take()
+            && self.directory.0.is_some()
+        {
             self.directory = Directory::with(&image);
         }
         self.directory.path()

@@ -235,7 +235,10 @@ impl<M: StateMachine> Executor<'_, M> {
                 }
                 None => self.database.take_output(context.index),
             };
-            if let Some(bytes) = encoded.as_ref().filter(|_| M::HAS_DATABASE && is_new) {
+            if M::HAS_DATABASE
+                && is_new
+                && let Some(bytes) = &encoded
+            {
                 self.database.store_output(context.index, bytes);
             }
             Arc::make_mut(self.sessions).record(session, (context.index, context.time), encoded);

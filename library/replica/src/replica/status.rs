@@ -175,7 +175,7 @@ impl<M: StateMachine> Replica<M> {
     /// before a restart.
     pub fn machine(&self) -> Option<&M> {
         // A failed upgrade may have left half of its changes.
-        self.slot.machine().filter(|_| !matches!(self.halt, Some(Halt::Apply(_))))
+        if matches!(self.halt, Some(Halt::Apply(_))) { None } else { self.slot.machine() }
     }
 
     /// The last entry that [`machine`](Self::machine) reflects. After a start, a database may be
