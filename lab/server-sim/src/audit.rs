@@ -6,10 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::Value;
+use tenure_workload::{Report, Rule};
 use tokio::time::sleep;
 
-use crate::report::Report;
-use crate::rules::Rule;
 use crate::server::Server;
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,37 +1,30 @@
 //! The shared state of a run: its servers, and the helpers with which clients and the operator
 //! connect to them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tenure_api::ApiError;
-use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
 use tenure_backup::Timestamp;
 use tenure_net::socket::Socket;
 use tenure_random::Random;
 use tenure_runtime::Host;
 use tenure_runtime::simulation::{Machine, SimulatedWorld};
-use tenure_workload::{Client, Members};
+use tenure_workload::{Client, Environment, Members, RETRY_DELAY, Report, Rule, TIMEOUT, error_of};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Status;
 
 use crate::bucket::FaultyBucket;
 use crate::coverage::Event;
 use crate::firewall::Firewall;
 use crate::plan::{Feature, Plan};
 use crate::platform::ControlPlane;
-use crate::report::Report;
-use crate::rules::Rule;
-use crate::server::{CLIENT_PORT, ROOT, Server, url};
+use crate::server::{CLIENT_PORT, ROOT, Server, ZOOKEEPER_PORT, url};
 
-/// The usual timeout of a client's request.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum time that an operation may take when there are no faults.
 pub(crate) const LIVENESS_BOUND: Duration = Duration::from_mins(1);
-pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The time for which new connections reuse root's token instead of logging in again.
 pub(crate) const TOKEN_REUSE: Duration = Duration::from_secs(2);
 
@@ -129,26 +122,44 @@ impl Dialer {
     }
 }
 
-/// Returns the etcd API error that a gRPC status carries, if any.
-pub(crate) fn error_of(status: &Status) -> Option<ApiError> {
-    ApiError::from_message(status.message())
-}
+impl Environment for Cluster {
+    type Stream = Socket;
 
-pub(crate) fn put(key: &str, value: &str) -> PutRequest {
-    PutRequest {
-        key: key.to_owned().into(),
-        value: value.to_owned().into(),
-        ..PutRequest::default()
+    fn report(&self) -> &Report {
+        &self.report
     }
-}
 
-pub(crate) fn get(key: &str) -> RangeRequest {
-    RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() }
-}
+    fn random(&self) -> RefMut<'_, Random> {
+        self.random.borrow_mut()
+    }
 
-/// Returns a request for all keys with the prefix `directory/`.
-pub(crate) fn list(directory: &str) -> RangeRequest {
-    RangeRequest { range_end: format!("{directory}0").into(), ..get(&format!("{directory}/")) }
+    fn member_count(&self) -> usize {
+        self.servers.len()
+    }
+
+    async fn dial(&self, member: usize) -> Option<Client> {
+        self.dialer.root(member, TIMEOUT).await
+    }
+
+    async fn dial_zookeeper(&self, member: usize) -> Option<Socket> {
+        self.dialer.socket(member, ZOOKEEPER_PORT).await
+    }
+
+    fn epoch(&self) -> u32 {
+        self.epoch.get()
+    }
+
+    fn is_epoch_over(&self) -> bool {
+        self.is_epoch_over.get()
+    }
+
+    fn forced_clusters(&self) -> u32 {
+        self.forced_clusters.get()
+    }
+
+    fn has_linearizable_znode_reads(&self) -> bool {
+        self.uses(Feature::LinearizableZnodeReads)
+    }
 }
 
 impl Cluster {
@@ -219,33 +230,10 @@ impl Cluster {
 
     // ---- Random choices -------------------------------------------------------------------------
 
-    /// Returns an independent random number generator, for one task.
-    pub(crate) fn split_random(&self) -> Random {
-        self.random.borrow_mut().split()
-    }
-
-    pub(crate) fn percent(&self, chance: u64) -> bool {
-        self.random.borrow_mut().percent(chance)
-    }
-
-    pub(crate) fn any_member(&self) -> usize {
-        self.random.borrow_mut().below(self.servers.len() as u64) as usize
-    }
-
     /// Returns the servers in random order.
     pub(crate) fn shuffled(&self) -> Vec<Rc<Server>> {
         let order = self.random.borrow_mut().shuffled(self.servers.len());
         order.into_iter().map(|at| self.servers[at].clone()).collect()
-    }
-
-    /// Returns a random duration between 1 and `max_ms` milliseconds.
-    pub(crate) fn time_up_to(&self, max_ms: u64) -> Duration {
-        Duration::from_millis(self.random.borrow_mut().between(1, max_ms))
-    }
-
-    /// Sleeps for a random duration between 1 and `max_ms` milliseconds.
-    pub(crate) async fn pause(&self, max_ms: u64) {
-        sleep(self.time_up_to(max_ms)).await;
     }
 
     // ---- Requests -------------------------------------------------------------------------------
@@ -258,27 +246,6 @@ impl Cluster {
             Box::pin(async move { dialer.root(member, timeout).await })
         };
         Members { count: self.servers.len(), connect: Arc::new(connect) }
-    }
-
-    /// Connects to a random member as root, retrying until a connection succeeds.
-    pub(crate) async fn connect(&self) -> Client {
-        loop {
-            if let Some(client) = self.dialer.root(self.any_member(), TIMEOUT).await {
-                return client;
-            }
-            sleep(RETRY_DELAY).await;
-        }
-    }
-
-    /// Retries `request`, each time on a new connection to a random member, until it returns
-    /// `Some`.
-    pub(crate) async fn retry<T>(&self, mut request: impl AsyncFnMut(Client) -> Option<T>) -> T {
-        loop {
-            if let Some(result) = request(self.connect().await).await {
-                return result;
-            }
-            sleep(RETRY_DELAY).await;
-        }
     }
 
     /// Whether a server responds to a write and to a linearizable read.

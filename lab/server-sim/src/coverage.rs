@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use tenure_verdicts::{Verdict, Verdicts};
+use tenure_workload::Rule;
 
 use crate::plan::{BadLinks, Bootstrap, Disaster, Fault, Feature, Mistake, Operation, Plan, Step};
-use crate::rules::Rule;
 
 /// A feature, fault or other choice that a seed can draw. A run records the event when it takes
 /// effect, not when it is planned.

@@ -5,10 +5,10 @@
 //! which embedders can use too. The clients speak gRPC and ZooKeeper's protocol, and each client
 //! checks the responses that it gets. See docs/internals/server-simulation.md.
 //!
-//! The modules, from the bottom up, are `plan` (the choices of a seed), `rules`, `report` (their
-//! verdicts), `server` (a supervised process), `cluster`, `faults`, `clients`, `backup`,
-//! `bad_links`, `operator`, and `script` (the sequence of a run). The [`fault_map`] runs single
-//! faults instead of seeds, and compares what clients see with a control.
+//! The modules, from the bottom up, are `plan` (the choices of a seed), `server` (a supervised
+//! process), `cluster`, `faults`, `clients`, `backup`, `bad_links`, `operator`, and `script` (the
+//! sequence of a run). The rules and some of the clients are in `tenure-workload`. The
+//! [`fault_map`] runs single faults instead of seeds, and compares what clients see with a control.
 #![forbid(unsafe_code)]
 #![expect(
     clippy::same_functions_in_if_condition,
@@ -29,14 +29,12 @@ mod firewall;
 mod operator;
 mod plan;
 mod platform;
-mod report;
-mod rules;
 mod run;
 mod script;
 mod server;
 
 pub use coverage::{Coverage, MissingPair};
 pub use plan::Plan;
-pub use rules::Rule;
 pub use run::{Outcome, elapsed, play};
 pub use server::base_config;
+pub use tenure_workload::Rule;

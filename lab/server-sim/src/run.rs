@@ -8,7 +8,7 @@ use std::time::Duration;
 #[cfg(tokio_unstable)]
 use tenure_random::Random;
 use tenure_verdicts::Verdicts;
-use tenure_workload::Violation;
+use tenure_workload::{Report, Rule, Violation};
 use tokio::runtime::Builder;
 
 use tokio::task::LocalSet;
@@ -17,8 +17,6 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;
 use crate::plan::Plan;
-use crate::report::Report;
-use crate::rules::Rule;
 use crate::script;
 
 thread_local! {

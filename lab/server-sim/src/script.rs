@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use tenure_api::pb::etcdserverpb::DeleteRangeRequest;
 use tenure_workload::{
-    Client, HISTORY_CHECKERS, Load, Operation, Recorder, compare, read_everything,
+    Client, Environment, HISTORY_CHECKERS, Load, Operation, Recorder, Rule, compare,
+    read_everything,
 };
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_local};
@@ -24,7 +25,6 @@ use crate::coverage::Event;
 use crate::faults::{self, lasting};
 use crate::operator::{self, DeclaredOperator, RecoveryOperator};
 use crate::plan::{Bootstrap, Feature, Step};
-use crate::rules::Rule;
 
 pub(crate) async fn run(cluster: Rc<Cluster>) {
     let plan = &cluster.plan;

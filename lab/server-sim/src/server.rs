@@ -20,14 +20,13 @@ use tenure_server::{
     StartError, StopError, TlsProtocol, TlsSettings, serve,
 };
 use tenure_supervisor::{LocalFuture, SupervisorError, supervise};
+use tenure_workload::{Report, Rule};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::plan::{Feature, Plan};
 use crate::platform::{ControlPlane, SimulatedPlatform};
-use crate::report::Report;
-use crate::rules::Rule;
 
 pub(crate) const DATA_DIR: &str = "/nonexistent/simulated";
 const SPLIT_SYMPTOM: &str = "differs from the one that a quorum agrees on";

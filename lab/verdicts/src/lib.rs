@@ -59,6 +59,11 @@ impl Checks {
         }
     }
 
+    /// The number of checks that have passed.
+    pub fn passed(&self) -> u64 {
+        self.passed
+    }
+
     /// Returns the run's verdict, or `None` if there was no check. The verdict is `Skipped` if more
     /// than a fifth of the checks were skipped.
     pub fn verdict(&self) -> Option<Verdict> {

@@ -284,11 +284,17 @@ impl Recorder {
             self.floor.fetch_max(response.revision, Ordering::SeqCst);
         }
         if operation.request.is_write() {
-            let before_us = self.last_write_us.swap(at_us, Ordering::SeqCst);
-            self.longest_gap_us.fetch_max(at_us.saturating_sub(before_us), Ordering::SeqCst);
-            self.last_completed_call_us.fetch_max(operation.called_us, Ordering::SeqCst);
+            self.on_write(operation.called_us);
         }
         operation.outcome = Outcome::Completed { response, at_us };
+    }
+
+    /// Records that a write which was sent at `called_us` has just been acknowledged.
+    pub fn on_write(&self, called_us: u64) {
+        let at_us = self.now_us();
+        let before_us = self.last_write_us.swap(at_us, Ordering::SeqCst);
+        self.longest_gap_us.fetch_max(at_us.saturating_sub(before_us), Ordering::SeqCst);
+        self.last_completed_call_us.fetch_max(called_us, Ordering::SeqCst);
     }
 
     /// Records that the operation `id` was rejected, and certainly not executed.

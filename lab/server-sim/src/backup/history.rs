@@ -16,10 +16,10 @@ use tenure_api::pb::etcdserverpb::response_op::Response;
 use tenure_api::pb::etcdserverpb::{Compare, DeleteRangeRequest, RequestOp, TxnRequest};
 use tenure_backup::Timestamp;
 use tenure_store::{RangeRequest, Snapshot};
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, list, put};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, RETRY_DELAY, list, put};
+use crate::cluster::Cluster;
 
 const DIRECTORY: &str = "archived";
 const HEAD: &str = "archived/head";

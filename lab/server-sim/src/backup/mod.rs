@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use tenure_backup::{Settings, Target, Timestamp};
 use tenure_server::BackupConfig;
+use tenure_workload::{Environment, RETRY_DELAY, Rule};
 use tokio::time::{Instant, sleep};
 
 use self::history::History;
@@ -22,14 +23,13 @@ pub(crate) use self::view::Restored;
 use self::view::View;
 use crate::bucket::{FaultyBucket, OTHER_KEY, SAVED_KEY};
 use crate::clients::scrape;
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::coverage::Event;
 use crate::plan::Feature::{
     BucketFlaky, BucketTearing, DeletedObjects, DifferingBucket, DifferingKey, ShortLogHold,
     WrongClocks,
 };
 use crate::plan::{Bootstrap, Fault, Feature, Step};
-use crate::rules::Rule;
 
 /// The shorter backup retention that one member gets in runs with `Feature::DifferingRetention`.
 const SHORT_RETENTION: Duration = Duration::from_secs(3);

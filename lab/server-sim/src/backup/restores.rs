@@ -4,13 +4,13 @@
 use tenure_backup::{ContinuousBackupError, Moment, Point, Range, Target, Timeline, Timestamp};
 use tenure_server::revision_target;
 use tenure_store::Cursor;
+use tenure_workload::{Environment, Rule};
 
 use super::history::Head;
 use super::view::{Restored, View};
 use super::{Backup, SHORT_RETENTION};
 use crate::coverage::Event;
 use crate::plan::{Feature, Mistake, Step};
-use crate::rules::Rule;
 
 /// The allowed error in the timestamp of a backed-up log entry, in microseconds. The timestamp is
 /// derived from two clocks, which are not read at the same instant.

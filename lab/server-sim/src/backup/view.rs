@@ -7,11 +7,11 @@ use tenure_kv::Kv;
 use tenure_replica::Restore;
 use tenure_runtime::simulation::MemoryDisk;
 use tenure_store::Snapshot;
+use tenure_workload::Rule;
 
 use super::history::{Head, Pairs, head_of, pairs_of};
 use crate::bucket::{FaultyBucket, SAVED_KEY};
 use crate::cluster::Cluster;
-use crate::rules::Rule;
 
 /// A fault-free copy of the backup bucket at one moment, with the catalog of the states that can be
 /// restored from it.

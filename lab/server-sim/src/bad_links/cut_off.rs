@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::{RangeRequest, WatchCreateRequest};
-use tenure_workload::Client;
+use tenure_workload::clients::watches;
+use tenure_workload::{Client, Environment, Rule, TIMEOUT, error_of, get, put};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use crate::clients::open_watch;
-use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, error_of, get, put};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::faults::BLACK_HOLE;
 use crate::plan::Feature;
-use crate::rules::Rule;
 use crate::server::Server;
 
 /// The time in which a member must notice that it has no leader, and begin to drain.
@@ -76,7 +75,7 @@ async fn watch(cluster: &Cluster, member: usize) -> (Client, impl Future<Output 
     let open = cluster.retry(async |_| {
         let client = cluster.dialer.root(member, TIMEOUT).await?;
         let request = WatchCreateRequest { key: "cut-off".into(), ..Default::default() };
-        Some((open_watch(&client, request).await.ok()?, client))
+        Some((watches::open(&client, request).await.ok()?, client))
     });
     let ((requests, mut responses), client) =
         cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a watch", open).await;

@@ -6,12 +6,11 @@ use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest,
 };
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, TIMEOUT};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
-use crate::rules::Rule;
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::server::{CLIENT_PORT, url};
 
 pub(super) const TTL: Duration = Duration::from_secs(5);

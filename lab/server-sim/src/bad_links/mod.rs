@@ -11,16 +11,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tenure_runtime::simulation::Crash;
+use tenure_workload::{Environment, RETRY_DELAY, Rule, TIMEOUT};
 use tokio::time::{Instant, sleep};
 
 use self::load::{Load, Results, TTL};
 use crate::clients::scrape;
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::coverage::Event;
 use crate::faults::placement::{IMPEDED, end_slowdowns, impeded_transfers, set_own_priority};
 use crate::faults::{self, BLACK_HOLE, bandwidth, limit_uplinks};
 use crate::plan::BadLinks;
-use crate::rules::Rule;
 use crate::server::{Server, Signal};
 
 /// The number of percentage points by which fewer puts, or fewer reads, may succeed than in the

@@ -14,17 +14,16 @@ use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::{self as pb, RangeRequest, RangeResponse, WatchCreateRequest};
 use tenure_random::Random;
-use tenure_workload::Client;
+use tenure_workload::clients::watches;
+use tenure_workload::{Client, Environment, Rule, TIMEOUT, error_of, get, put};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request, Status};
 
-use super::watches;
-use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT, error_of, get, put};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
-use crate::rules::Rule;
 use crate::server::{ROOT, TOKEN_TTL};
 
 /// The name of the test users' role, and of the only key that this role may read and write.

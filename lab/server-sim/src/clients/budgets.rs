@@ -7,13 +7,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb::RangeResponse;
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, TIMEOUT, list, put};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
-use crate::cluster::{Cluster, Dialer, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, list, put};
-use crate::rules::Rule;
+use crate::cluster::{Cluster, Dialer, LIVENESS_BOUND};
 use crate::server::{CLIENT_PORT, METRICS_PORT};
 
 /// The number of idle connections that a client opens to exhaust a server. It exceeds the

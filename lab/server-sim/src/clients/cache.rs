@@ -13,13 +13,12 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
 use tenure_api::pb::mvccpb::event::EventType;
 use tenure_api::pb::mvccpb::{Event, KeyValue};
-use tenure_workload::Client;
+use tenure_workload::clients::watches;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, error_of, list, put};
 use tokio::time::{sleep, timeout};
 
-use super::watches;
-use crate::cluster::{Cluster, RETRY_DELAY, error_of, list, put};
+use crate::cluster::Cluster;
 use crate::plan::Feature;
-use crate::rules::Rule;
 
 const DIRECTORY: &str = "cached";
 const KEYS: u64 = 8;

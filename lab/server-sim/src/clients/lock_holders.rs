@@ -13,12 +13,11 @@ use tenure_api::pb::etcdserverpb::request_op::Request;
 use tenure_api::pb::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
 };
-use tenure_workload::Client;
+use tenure_workload::clients::leases;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, TIMEOUT, get, put};
 use tokio::time::{Instant, sleep};
 
-use super::leases;
-use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, get, put};
-use crate::rules::Rule;
+use crate::cluster::Cluster;
 
 /// The TTL of a lease, and the timeout of a session. It is longer than a cluster takes to start.
 pub(super) const TTL: Duration = Duration::from_secs(5);

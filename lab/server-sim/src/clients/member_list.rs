@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::{MemberListRequest, MemberListResponse};
+use tenure_workload::{RETRY_DELAY, Rule, get};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, RETRY_DELAY, get};
+use crate::cluster::Cluster;
 use crate::plan::Feature;
-use crate::rules::Rule;
 
 /// The time from the start of a run in which no member can have given up on publishing its URLs.
 const LIMIT: Duration = Duration::from_secs(2);

@@ -4,26 +4,24 @@
 mod auth;
 mod budgets;
 mod cache;
-mod leases;
 mod lock_holders;
 mod member_list;
 mod patient;
 mod revisions;
 mod tenants;
-mod watches;
-mod zookeeper;
+mod zookeeper_lock;
 
 use std::rc::Rc;
 
+use tenure_workload::Rule;
+use tenure_workload::clients::{leases, watches, zookeeper};
 use tokio::task::{JoinHandle, spawn_local};
 
 pub(crate) use self::budgets::{check_released, resize_memory, scrape};
 pub(crate) use self::cache::run as keep_cache;
 pub(crate) use self::member_list::check_published;
-pub(crate) use self::watches::open as open_watch;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
-use crate::rules::Rule;
 
 /// The client tasks that run until the next deliberate loss of the cluster, or the end of the run.
 pub(crate) struct Clients {
@@ -36,7 +34,7 @@ pub(crate) struct Clients {
 pub(crate) async fn hold_locks(cluster: Rc<Cluster>) {
     let by_zookeeper = async {
         if cluster.plan.has(Feature::ZooKeeper) {
-            lock_holders::run::<zookeeper::lock::ZooKeeperSession>(cluster.clone()).await;
+            lock_holders::run::<zookeeper_lock::ZooKeeperSession>(cluster.clone()).await;
         }
     };
     tokio::join!(lock_holders::run::<lock_holders::EtcdSession>(cluster.clone()), by_zookeeper);

@@ -5,10 +5,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use tenure_api::ApiError;
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, Rule, error_of, get, put};
 
-use crate::cluster::{Cluster, LIVENESS_BOUND, error_of, get, put};
-use crate::rules::Rule;
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 
 /// Runs a client of one member until the final checks begin. The client writes new keys, and checks
 /// that it can read `acknowledged`, the key most recently written through any member. At the end it

@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 
-use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, get};
-use crate::rules::Rule;
+use tenure_workload::{Environment, RETRY_DELAY, Rule, TIMEOUT, get};
+
+use crate::cluster::Cluster;
 use crate::server::Server;
 
 /// Checks that `server` never serves an older revision than it has served before, unless the

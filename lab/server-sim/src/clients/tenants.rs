@@ -18,13 +18,12 @@ use tenure_api::pb::tenurepb::{
     DisconnectRequest, HoldersRequest, ListQuotasRequest, LoadRequest, Quota, SetQuotaRequest,
     UsageRequest,
 };
-use tenure_workload::Client;
+use tenure_workload::clients::leases::{Lease, grant};
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, TIMEOUT, error_of, list, put};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
-use super::leases::{Lease, grant};
-use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, error_of, list, put};
-use crate::rules::Rule;
+use crate::cluster::Cluster;
 use crate::server::ROOT;
 
 /// The tenant's quota. It never changes, because a change that has timed out may be executed at any

@@ -15,6 +15,7 @@ use tenure_api::pb::etcdserverpb::{
 };
 use tenure_random::Random;
 use tenure_runtime::Host;
+use tenure_workload::{RETRY_DELAY, get, put};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, interval, sleep, timeout};
 use tonic::Status;
@@ -22,7 +23,6 @@ use tonic::Status;
 use super::channel::{Channel, Retry};
 use super::client::{Calls, Client, IDLE_KEY, Wait};
 use super::verdict::{Figures, GroupFigures};
-use crate::cluster::{RETRY_DELAY, get, put};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between compactions. They are the entries that go to the apply worker, and they

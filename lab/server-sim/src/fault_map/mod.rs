@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use tenure_workload::Violation;
+use tenure_workload::{Environment, Rule, Violation};
 
 pub use self::cell::Cell;
 use self::load::Load;
@@ -24,7 +24,6 @@ pub use self::verdict::{Comparison, Figures, GroupFigures, Verdict};
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::faults;
 use crate::plan::Plan;
-use crate::rules::Rule;
 use crate::run::simulate;
 
 /// The memory of each machine: enough that no limit derived from it affects the load.

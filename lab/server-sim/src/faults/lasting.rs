@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::{DeleteRangeRequest, PutRequest};
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, error_of, put};
 use tokio::time::sleep;
 
 use super::leader;
 use crate::bucket::{Health, Request};
-use crate::cluster::{Cluster, RETRY_DELAY, error_of, put};
+use crate::cluster::Cluster;
 use crate::coverage::Event;
 use crate::plan::Feature;
 use crate::server::Server;

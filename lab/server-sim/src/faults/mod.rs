@@ -12,15 +12,14 @@ use std::time::Duration;
 
 use tenure_random::Random;
 use tenure_runtime::simulation::{Crash, LinkLimits};
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule};
 use tokio::time::{Instant, sleep};
 
 use self::impairment::{Impairment, Kind, LinkImpairment, Severity};
 use self::partial::{PartialPartition, await_service};
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::coverage::Event;
 use crate::plan::{Fault, Feature};
-use crate::rules::Rule;
 use crate::server::{Server, Signal};
 
 /// The longest time for which a fault keeps a server down.

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tenure_runtime::simulation::LinkFault;
+use tenure_workload::{Environment, RETRY_DELAY, Rule};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
-use crate::rules::Rule;
 use crate::server::Server;
 
 /// A partial partition that is in effect. Dropping it repairs the links.

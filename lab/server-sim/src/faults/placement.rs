@@ -6,15 +6,14 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::{MemberUpdateRequest, StatusResponse};
 use tenure_api::priority::SET_PRIORITY;
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, TIMEOUT, error_of, put};
 use tokio::time::{sleep, timeout};
 use tonic::Request;
 
 use super::leader;
 use crate::clients::scrape;
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of, put};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 
-use crate::rules::Rule;
 use crate::server::Server;
 
 /// The time within which leadership must move, and for which it must then stay. It includes the

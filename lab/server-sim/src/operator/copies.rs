@@ -4,12 +4,12 @@ use std::rc::Rc;
 use std::slice::from_ref;
 
 use tenure_runtime::simulation::Filter;
+use tenure_workload::{Environment, RETRY_DELAY, Rule};
 use tokio::time::sleep;
 
 use super::{let_members_meet, replace};
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::faults;
-use crate::rules::Rule;
 use crate::server::Server;
 
 /// Runs a copy of the first of `servers`, and stops it again. No write may be lost.

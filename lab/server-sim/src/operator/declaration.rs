@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use tenure_supervisor::{Declaration, DeclaredMember, Recovery, RecoverySource};
+use tenure_workload::Environment;
 use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::Cluster;

@@ -12,18 +12,17 @@ use tenure_api::pb::etcdserverpb::MemberListRequest;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_runtime::simulation::Crash;
 use tenure_supervisor::RecoverySource;
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, Rule, TIMEOUT};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::declaration::{self, await_copies, declare_members, declare_recovery, edit};
 use super::read_replica::make_read_replica;
 use super::{OBSERVATION_TIME, RecoveryOperator, despite_faults, let_members_meet, start};
-use crate::cluster::{Cluster, LIVENESS_BOUND, TIMEOUT};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::coverage::Event;
 use crate::faults;
 use crate::plan::Operation;
-use crate::rules::Rule;
 use crate::server::{Server, Signal};
 
 /// The maximum duration of a shutdown that has no reason to be deferred for long.

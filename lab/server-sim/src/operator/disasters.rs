@@ -7,6 +7,7 @@ use std::slice::from_ref;
 
 use tenure_runtime::Term;
 use tenure_server::{Config, Keep, restore_replayed};
+use tenure_workload::{Environment, RETRY_DELAY, Rule, TIMEOUT};
 use tokio::time::sleep;
 
 use super::read_replica::make_read_replica;
@@ -14,10 +15,9 @@ use super::recovery::{BOOTSTRAP_TIME, RecoveryOperator};
 use super::{
     announce, await_rejection, despite_faults, let_members_meet, replace, start, stop, wipe,
 };
-use crate::cluster::{LIVENESS_BOUND, RETRY_DELAY, TIMEOUT};
+use crate::cluster::LIVENESS_BOUND;
 use crate::coverage::Event;
 use crate::plan::{Disaster, Feature};
-use crate::rules::Rule;
 use crate::server::{DATA_DIR, Server};
 
 const ORIGINAL: &str = "original";

@@ -5,16 +5,16 @@ use std::rc::Rc;
 use std::slice::from_ref;
 
 use tenure_supervisor::RecoverySource;
+use tenure_workload::{Environment, RETRY_DELAY, Rule};
 use tokio::time::{Instant, sleep};
 
 use super::recovery::{BOOTSTRAP_TIME, RecoveryOperator};
 use super::{OBSERVATION_TIME, await_rejection, declaration, partition, remove, start, stop};
 use crate::clients::scrape;
-use crate::cluster::{LIVENESS_BOUND, RETRY_DELAY};
+use crate::cluster::LIVENESS_BOUND;
 use crate::coverage::Event;
 use crate::faults;
 use crate::plan::Feature;
-use crate::rules::Rule;
 use crate::server::Server;
 
 /// The parts that the servers play in a fork.

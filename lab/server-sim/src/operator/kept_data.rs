@@ -12,11 +12,10 @@ use tenure_kv::Kv;
 use tenure_runtime::unstable::inherit::read_stopped;
 use tenure_runtime::{Host, Options};
 use tenure_store::Snapshot;
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, Rule, put};
 
 use super::let_members_meet;
-use crate::cluster::{Cluster, LIVENESS_BOUND, put};
-use crate::rules::Rule;
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::server::{DATA_DIR, Server};
 
 /// The writes whose copies are traced through a disaster.

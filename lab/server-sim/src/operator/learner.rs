@@ -4,12 +4,11 @@
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::{MemberAddRequest, MemberPromoteRequest};
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, TIMEOUT, error_of};
 use tokio::time::sleep;
 
 use super::{add, let_members_meet, retire};
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of};
-use crate::rules::Rule;
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::server::{PEER_PORT, Server, url};
 
 /// Replaces a member by a learner, runs `faults`, and then promotes the learner.

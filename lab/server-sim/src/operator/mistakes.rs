@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::slice::from_ref;
 use std::time::Duration;
 
+use tenure_workload::Environment;
 use tokio::time::sleep;
 
 use super::copies::run_copy;

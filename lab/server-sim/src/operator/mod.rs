@@ -23,7 +23,7 @@ use std::time::Duration;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::MemberListRequest;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, error_of};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::declared::DeclaredOperator;
@@ -31,11 +31,10 @@ pub(crate) use self::learner::with_learner;
 pub(crate) use self::mistakes::{bootstrap, make};
 pub(crate) use self::read_replica::run_read_replica;
 pub(crate) use self::recovery::RecoveryOperator;
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, error_of};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::coverage::Event;
 use crate::faults;
 use crate::plan::Feature;
-use crate::rules::Rule;
 use crate::server::{PEER_PORT, Server, url};
 
 /// A wait that gives the supervisors of a declared cluster enough rounds to make a wrong decision.

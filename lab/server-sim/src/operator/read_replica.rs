@@ -8,16 +8,15 @@ use std::sync::atomic::Ordering;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::{MemberAddRequest, MemberPromoteRequest};
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, TIMEOUT, error_of};
 use tokio::time::sleep;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
 use super::{add, let_members_meet, retire};
 use crate::clients::scrape;
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, error_of};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::faults;
-use crate::rules::Rule;
 use crate::server::{MEMORY_BYTES, PEER_PORT, Server, url};
 
 /// The memory limit of the replica, which is below any that a voter has.

@@ -15,16 +15,15 @@ use tenure_replica::identity::Relation;
 use tenure_runtime::simulation::Crash;
 use tenure_server::{Config, RestoreOptions, ServeError};
 use tenure_store::Snapshot;
-use tenure_workload::Client;
+use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, TIMEOUT, get, put};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::kept_data::KeptData;
 use super::{OBSERVATION_TIME, add_all, declaration, despite_faults, force, start, stop, wipe};
 use crate::backup::Backup;
-use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY_DELAY, TIMEOUT, get, put};
+use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
-use crate::rules::Rule;
 use crate::server::{Server, Signal};
 
 const KEY: &str = "history";

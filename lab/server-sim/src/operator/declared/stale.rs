@@ -3,14 +3,13 @@
 use std::rc::Rc;
 
 use tenure_supervisor::{Declaration, RecoverySource};
+use tenure_workload::{Environment, RETRY_DELAY, Rule, TIMEOUT};
 use tokio::time::sleep;
 
 use super::DeclaredOperator;
-use crate::cluster::{RETRY_DELAY, TIMEOUT};
 use crate::faults;
 use crate::operator::{OBSERVATION_TIME, declaration, partition, start};
 use crate::platform::StaleCopy;
-use crate::rules::Rule;
 use crate::server::Server;
 
 impl DeclaredOperator {

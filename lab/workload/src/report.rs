@@ -9,10 +9,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tenure_verdicts::{Checks, Verdict, Verdicts};
-use tenure_workload::Violation;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+use crate::checkers::Violation;
 use crate::rules::Rule;
 
 /// The time for which a run continues after a violation of a rule that is off. The script relies on
@@ -21,7 +21,7 @@ const TIME_AFTER_IGNORED_VIOLATION: Duration = Duration::from_mins(5);
 
 /// A handle with which checkers record their checks.
 #[derive(Clone)]
-pub(crate) struct Report(Rc<Shared>);
+pub struct Report(Rc<Shared>);
 
 struct Shared {
     /// The only rule that is on, or `None` if all are.
@@ -40,23 +40,26 @@ struct State {
 }
 
 impl Report {
-    pub(crate) fn new(only_rule: Option<Rule>) -> Report {
+    /// Creates a report in which only the rule `only_rule` is on, or all rules if it is `None`.
+    pub fn new(only_rule: Option<Rule>) -> Report {
         Report(Rc::new(Shared { only_rule, state: RefCell::default(), is_ending: Notify::new() }))
     }
 
     // ---- Checks ---------------------------------------------------------------------------------
 
-    pub(crate) fn pass(&self, rule: Rule) {
+    /// Records that `rule` has held.
+    pub fn pass(&self, rule: Rule) {
         self.record(rule, Verdict::Passed);
     }
 
     /// Records that the subject of `rule` has occurred, but cannot be judged.
-    pub(crate) fn skip(&self, rule: Rule, reason: &'static str) {
+    pub fn skip(&self, rule: Rule, reason: &'static str) {
         tracing::info!("checker: {} is skipped: {reason}", rule.name());
         self.record(rule, Verdict::Skipped(reason));
     }
 
-    pub(crate) fn fail(&self, rule: Rule, what: String) {
+    /// Records a violation of `rule`, which `what` describes.
+    pub fn fail(&self, rule: Rule, what: String) {
         if self.is_on(rule) {
             self.record(rule, Verdict::Failed);
             self.0.state.borrow_mut().violation.get_or_insert(Violation::new(rule.name(), what));
@@ -68,19 +71,19 @@ impl Report {
     }
 
     /// Records a violation after which the run cannot continue, even if `rule` is off.
-    pub(crate) fn abort(&self, rule: Rule, what: String) {
+    pub fn abort(&self, rule: Rule, what: String) {
         self.fail(rule, what);
         self.end_within(Duration::ZERO);
     }
 
     /// Records a violation of `rule`, described by `what`, unless `holds` is true.
-    pub(crate) fn require(&self, holds: bool, rule: Rule, what: impl FnOnce() -> String) {
+    pub fn require(&self, holds: bool, rule: Rule, what: impl FnOnce() -> String) {
         self.require_unless(None, holds, rule, what);
     }
 
     /// Like [`Report::require`], but with an `excuse` an apparent violation is a skipped check. So
     /// a fault that hides behind the excuse raises the share of the rule's skipped runs.
-    pub(crate) fn require_unless(
+    pub fn require_unless(
         &self,
         excuse: Option<&'static str>,
         holds: bool,
@@ -95,7 +98,7 @@ impl Report {
     }
 
     /// Records the result of one of the workload's checkers as a check of `rule`.
-    pub(crate) fn verdict(&self, rule: Rule, result: Result<(), Violation>) {
+    pub fn verdict(&self, rule: Rule, result: Result<(), Violation>) {
         match result {
             Ok(()) => self.pass(rule),
             Err(violation) => self.fail(rule, violation.what),
@@ -104,7 +107,7 @@ impl Report {
 
     /// Awaits `happens`. If it does not complete within `limit`, ends the run with a violation, and
     /// never returns.
-    pub(crate) async fn within<T>(
+    pub async fn within<T>(
         &self,
         limit: Duration,
         rule: Rule,
@@ -141,7 +144,7 @@ impl Report {
     }
 
     /// Waits until a violation ends the run.
-    pub(crate) async fn ended(&self) {
+    pub async fn ended(&self) {
         loop {
             let ends_at = self.0.state.borrow().ends_at;
             match ends_at {
@@ -158,11 +161,17 @@ impl Report {
     }
 
     /// The first violation of a rule that is on.
-    pub(crate) fn violation(&self) -> Option<Violation> {
+    pub fn violation(&self) -> Option<Violation> {
         self.0.state.borrow().violation.clone()
     }
 
-    pub(crate) fn verdicts(&self) -> Verdicts {
+    /// The number of checks of each rule that have passed.
+    pub fn passed(&self) -> Vec<(Rule, u64)> {
+        self.0.state.borrow().checks.iter().map(|(&rule, checks)| (rule, checks.passed())).collect()
+    }
+
+    /// The verdicts of the rules whose subjects have occurred.
+    pub fn verdicts(&self) -> Verdicts {
         let checks = &self.0.state.borrow().checks;
         checks.iter().filter_map(|(rule, checks)| Some((rule.name(), checks.verdict()?))).collect()
     }

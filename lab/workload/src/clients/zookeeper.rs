@@ -4,21 +4,16 @@
 //! The client has its own encoding of the protocol, so that it cannot share an encoding bug with
 //! the server.
 
-pub(super) mod lock;
-
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use tenure_net::socket::Socket;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT};
-use crate::plan::Feature;
+use crate::environment::{Environment, RETRY_DELAY, TIMEOUT};
 use crate::rules::Rule;
-use crate::server::ZOOKEEPER_PORT;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
 /// The path of the znode that every client writes and watches.
@@ -30,8 +25,10 @@ const EVENT_XID: i32 = -1;
 const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
 
+/// A request. "Own" refers to the session's ephemeral znode.
 #[derive(Clone, Debug)]
-enum Request {
+#[expect(missing_docs, reason = "the names are ZooKeeper's operations and their znodes")]
+pub enum Request {
     CreateOwn,
     DeleteOwn,
     Create(&'static str),
@@ -61,8 +58,8 @@ struct Session {
     written: u64,
 }
 
-struct Client {
-    cluster: Rc<Cluster>,
+struct Client<E> {
+    cluster: Rc<E>,
     /// The highest version of the znode `/shared` that any client has seen in a response.
     shared_version: Rc<Cell<i32>>,
     session: Option<Session>,
@@ -72,9 +69,11 @@ struct Client {
     counter: u64,
 }
 
-struct Connection {
-    socket: Socket,
-    next_xid: i32,
+/// A connection to a member's ZooKeeper port.
+pub struct Connection<S> {
+    socket: S,
+    /// The id of the next request.
+    pub next_xid: i32,
     /// The version of the znode `/shared` when this connection set a watch on it, or `None` if no
     /// watch is waiting to fire.
     watched: Option<i32>,
@@ -82,12 +81,14 @@ struct Connection {
     has_written: bool,
 }
 
-fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+/// Appends a buffer with its length.
+pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_i32(bytes.len() as i32);
     out.put_slice(bytes);
 }
 
-fn get_bytes(frame: &mut Bytes) -> Bytes {
+/// Takes a buffer with its length from the start of `frame`.
+pub fn get_bytes(frame: &mut Bytes) -> Bytes {
     let length = frame.get_i32().max(0) as usize;
     frame.split_to(length)
 }
@@ -99,7 +100,8 @@ fn get_version(frame: &mut Bytes) -> i32 {
 }
 
 impl Request {
-    fn encode(&self, xid: i32, own: &str) -> Vec<u8> {
+    /// Encodes the request with the id `xid`, for a session whose ephemeral znode is `own`.
+    pub fn encode(&self, xid: i32, own: &str) -> Vec<u8> {
         let (opcode, path) = match self {
             Request::CreateOwn => (1, own),
             Request::Create(path) => (1, *path),
@@ -138,14 +140,21 @@ impl Request {
     }
 }
 
-impl Connection {
-    async fn send(&mut self, frames: impl Iterator<Item = Vec<u8>>) -> Option<()> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+    /// Wraps a socket on which nothing has been sent.
+    pub fn new(socket: S) -> Connection<S> {
+        Connection { socket, next_xid: 1, watched: None, has_written: false }
+    }
+
+    /// Sends frames in one write. Returns `None` if the connection is broken.
+    pub async fn send(&mut self, frames: impl Iterator<Item = Vec<u8>>) -> Option<()> {
         let mut out = Vec::new();
         frames.for_each(|frame| put_bytes(&mut out, &frame));
         self.socket.write_all(&out).await.ok()
     }
 
-    async fn receive(&mut self) -> Option<Bytes> {
+    /// Receives a frame. Returns `None` if none arrives in time.
+    pub async fn receive(&mut self) -> Option<Bytes> {
         let read = async {
             let mut frame = vec![0; self.socket.read_u32().await? as usize];
             self.socket.read_exact(&mut frame).await.map(|_| frame.into())
@@ -154,9 +163,9 @@ impl Connection {
     }
 }
 
-/// Runs a ZooKeeper client, which uses one session after another until `is_epoch_over` is set. Then
+/// Runs a ZooKeeper client, which uses one session after another until the epoch is over. Then
 /// waits until the ephemeral znodes of all those sessions have been deleted.
-pub(super) async fn run(cluster: Rc<Cluster>, shared_version: Rc<Cell<i32>>) {
+pub async fn run(cluster: Rc<impl Environment>, shared_version: Rc<Cell<i32>>) {
     let mut client = Client {
         cluster: cluster.clone(),
         shared_version,
@@ -165,7 +174,7 @@ pub(super) async fn run(cluster: Rc<Cluster>, shared_version: Rc<Cell<i32>>) {
         own_nodes: Vec::new(),
         counter: 0,
     };
-    while !cluster.is_epoch_over.get() {
+    while !cluster.is_epoch_over() {
         client.work().await;
         cluster.pause(if cluster.percent(10) { 7000 } else { 300 }).await;
     }
@@ -175,16 +184,16 @@ pub(super) async fn run(cluster: Rc<Cluster>, shared_version: Rc<Cell<i32>>) {
     }
 }
 
-impl Client {
+impl<E: Environment> Client<E> {
     fn require(&self, holds: bool, rule: Rule, what: &str) {
-        self.cluster.report.require(holds, rule, || what.to_owned());
+        self.cluster.report().require(holds, rule, || what.to_owned());
     }
 
     /// Connects to a random member, and resumes the session or creates a new one. Sometimes sends a
     /// wrong password instead, and checks that it is rejected.
-    async fn connect(&mut self) -> Option<Connection> {
-        let socket = self.cluster.dialer.socket(self.cluster.any_member(), ZOOKEEPER_PORT).await?;
-        let mut connection = Connection { socket, next_xid: 1, watched: None, has_written: false };
+    async fn connect(&mut self) -> Option<Connection<E::Stream>> {
+        let socket = self.cluster.dial_zookeeper(self.cluster.any_member()).await?;
+        let mut connection = Connection::new(socket);
         let is_impostor = self.session.is_some() && self.cluster.percent(5);
         let mut request = vec![0; 4];
         let promised_until = Instant::now() + SESSION_TIMEOUT;
@@ -209,7 +218,7 @@ impl Client {
         }
         if !is_granted {
             let session = self.session.take()?;
-            let is_fenced = session.forced_clusters != self.cluster.forced_clusters.get();
+            let is_fenced = session.forced_clusters != self.cluster.forced_clusters();
             let is_early = Instant::now() < session.promised_until && !is_fenced;
             self.require(
                 !is_early,
@@ -219,14 +228,14 @@ impl Client {
             return None;
         }
         if self.session.is_some() {
-            self.cluster.report.pass(Rule::SessionNotEarly);
+            self.cluster.report().pass(Rule::SessionNotEarly);
         }
         let password = get_bytes(&mut response);
         let session = self.session.get_or_insert(Session {
             id,
             password,
             promised_until,
-            forced_clusters: self.cluster.forced_clusters.get(),
+            forced_clusters: self.cluster.forced_clusters(),
             has_own_node: false,
             written: 0,
         });
@@ -238,8 +247,8 @@ impl Client {
         format!("/session-{:x}", self.session.as_ref().map_or(0, |session| session.id))
     }
 
-    /// Connects, and sends random batches of requests until the connection fails, `is_epoch_over`
-    /// is set, or the client randomly disconnects.
+    /// Connects, and sends random batches of requests until the connection fails, the epoch is
+    /// over, or the client randomly disconnects.
     async fn work(&mut self) -> Option<()> {
         let mut connection = self.connect().await?;
         self.own_nodes.push(self.own_node());
@@ -249,7 +258,7 @@ impl Client {
         )
         .await?;
         let mut random = self.cluster.split_random();
-        while !self.cluster.is_epoch_over.get() && !random.percent(4) {
+        while !self.cluster.is_epoch_over() && !random.percent(4) {
             let mut batch = Vec::new();
             let floor = self.shared_version.get();
             for _ in 0..random.between(1, 5) {
@@ -261,11 +270,7 @@ impl Client {
                     6..8 => batch.extend([Request::Sync, Request::GetShared(floor)]),
                     8..10 => {
                         batch.push(Request::GetShared(
-                            if self.cluster.uses(Feature::LinearizableZnodeReads) {
-                                floor
-                            } else {
-                                0
-                            },
+                            if self.cluster.has_linearizable_znode_reads() { floor } else { 0 },
                         ));
                     }
                     _ => batch.push(Request::GetProtected),
@@ -291,7 +296,11 @@ impl Client {
 
     /// Sends a batch of pipelined requests, and checks their responses. Returns the error code of
     /// the last response, or `None` if the connection must be closed.
-    async fn exchange(&mut self, connection: &mut Connection, batch: &[Request]) -> Option<i32> {
+    async fn exchange(
+        &mut self,
+        connection: &mut Connection<E::Stream>,
+        batch: &[Request],
+    ) -> Option<i32> {
         let own = self.own_node();
         let first_xid = connection.next_xid;
         let promised_until = Instant::now() + SESSION_TIMEOUT;
@@ -332,7 +341,7 @@ impl Client {
     /// connection.
     fn check(
         &mut self,
-        connection: &mut Connection,
+        connection: &mut Connection<E::Stream>,
         request: &Request,
         error: i32,
         mut body: Bytes,
@@ -392,7 +401,7 @@ impl Client {
             }
             (_, NO_NODE | NO_AUTH) => {
                 self.cluster
-                    .report
+                    .report()
                     .fail(Rule::SessionOrder, format!("{request:?} fails with the error {error}"));
             }
             _ => return None,

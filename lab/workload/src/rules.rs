@@ -1,4 +1,5 @@
-//! The list of all rules that a run checks. docs/internals/server-simulation.md states each rule.
+//! The rules for whole servers. docs/internals/server-simulation.md states each of them. A run of
+//! real processes checks those that its clients can judge.
 
 /// Declares the enum `Rule`, with the list of its variants and their names.
 macro_rules! rules {
@@ -97,7 +98,7 @@ rules! {
 
 impl Rule {
     /// The rules of leader placement.
-    pub(crate) const PLACEMENT: [Rule; 3] =
+    pub const PLACEMENT: [Rule; 3] =
         [Rule::LeaderMoves, Rule::LeaderStays, Rule::TransferFailsNothing];
 
     /// Returns the rule with this name.

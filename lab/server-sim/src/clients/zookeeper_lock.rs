@@ -1,20 +1,21 @@
 //! A lock that is held as an ephemeral znode, which is how Kafka elects its controller.
 
 use bytes::{Buf, BufMut, Bytes};
+use tenure_net::socket::Socket;
+use tenure_workload::Environment;
+use tenure_workload::clients::zookeeper::{Connection, Request, get_bytes, put_bytes};
 
-use super::{Connection, Request, get_bytes, put_bytes};
 use crate::clients::lock_holders::{Session, TTL};
 use crate::cluster::Cluster;
-use crate::server::ZOOKEEPER_PORT;
 
 const PATH: &str = "/leader";
 /// The offset of `ephemeralOwner` in a Stat.
 const OWNER_OFFSET: usize = 4 * 8 + 3 * 4;
 
-pub(in crate::clients) struct ZooKeeperSession {
+pub(super) struct ZooKeeperSession {
     id: i64,
     password: Bytes,
-    connection: Option<Connection>,
+    connection: Option<Connection<Socket>>,
 }
 
 impl ZooKeeperSession {
@@ -24,8 +25,8 @@ impl ZooKeeperSession {
     /// The client sends 0 as its last zxid, so the server cannot rely on that field to detect lost
     /// writes.
     async fn connect(&mut self, cluster: &Cluster) -> Option<bool> {
-        let socket = cluster.dialer.socket(cluster.any_member(), ZOOKEEPER_PORT).await?;
-        let mut connection = Connection { socket, next_xid: 1, watched: None, has_written: false };
+        let socket = cluster.dial_zookeeper(cluster.any_member()).await?;
+        let mut connection = Connection::new(socket);
         let mut request = vec![0; 4 + 8];
         request.put_i32(TTL.as_millis() as i32);
         request.put_i64(self.id);

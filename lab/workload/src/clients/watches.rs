@@ -16,19 +16,20 @@ use tenure_api::pb::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use tenure_api::pb::mvccpb::KeyValue;
-use tenure_workload::{Client, Operation, written_pairs};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::cluster::{Cluster, RETRY_DELAY, put};
+use crate::client::{Client, written_pairs};
+use crate::environment::{Environment, RETRY_DELAY, put};
+use crate::history::Operation;
 use crate::report::Report;
 use crate::rules::Rule;
 
 /// The events and progress notifications that all watchers have received.
 #[derive(Default)]
-pub(crate) struct Events(RefCell<Vec<Claim>>);
+pub struct Events(RefCell<Vec<Claim>>);
 
 /// One watch response, recorded as a statement to check: in `revisions`, the keys with `prefix` had
 /// exactly these `changes`.
@@ -41,7 +42,7 @@ struct Claim {
 impl Events {
     /// Checks that the recorded watch responses agree with each other, and with the acknowledged
     /// puts in `operations`.
-    pub(crate) fn check(&self, operations: &[Operation], report: &Report) {
+    pub fn check(&self, operations: &[Operation], report: &Report) {
         let claims = self.0.borrow();
         let mut by_revision = BTreeMap::<i64, &[KeyValue]>::new();
         for claim in claims.iter().filter(|claim| claim.prefix.is_empty()) {
@@ -75,21 +76,20 @@ impl Events {
 
 /// Opens a watch stream, and sends `request` on it. Returns the stream's request sender and its
 /// responses. The stream ends when the sender is dropped.
-pub(crate) async fn open(
+pub async fn open(
     client: &Client,
     request: WatchCreateRequest,
 ) -> Result<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>), Status> {
     let (requests, queue) = mpsc::channel(4);
     let _ = requests
         .try_send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) });
-    let responses = client
-        .with_timeout(WatchClient::new(client.grpc()).watch(ReceiverStream::new(queue)))
-        .await?;
+    let mut stub = WatchClient::new(client.grpc()).max_decoding_message_size(usize::MAX);
+    let responses = client.with_timeout(stub.watch(ReceiverStream::new(queue))).await?;
     Ok((requests, responses))
 }
 
-struct Watcher {
-    cluster: Rc<Cluster>,
+struct Watcher<E> {
+    cluster: Rc<E>,
     events: Rc<Events>,
     prefix: &'static str,
     /// The first revision that the watcher has not received yet.
@@ -101,7 +101,12 @@ struct Watcher {
 
 /// Watches the keys from the revision `next` on, and checks their events. An empty `prefix` watches
 /// all keys, and a digit watches the keys from that digit through `9`.
-pub(super) async fn run(cluster: Rc<Cluster>, events: Rc<Events>, prefix: &'static str, next: i64) {
+pub async fn run(
+    cluster: Rc<impl Environment>,
+    events: Rc<Events>,
+    prefix: &'static str,
+    next: i64,
+) {
     let mut watcher = Watcher { cluster, events, prefix, next, goal: None };
     while !watcher.is_done() {
         let client = watcher.cluster.connect().await;
@@ -110,7 +115,7 @@ pub(super) async fn run(cluster: Rc<Cluster>, events: Rc<Events>, prefix: &'stat
     }
 }
 
-impl Watcher {
+impl<E: Environment> Watcher<E> {
     fn is_done(&self) -> bool {
         self.goal.is_some_and(|goal| self.next > goal)
     }
@@ -144,7 +149,7 @@ impl Watcher {
         };
         let (requests, mut responses) = open(client, request).await.ok()?;
         while !self.is_done() {
-            if cluster.is_epoch_over.get() {
+            if cluster.is_epoch_over() {
                 // From here on the watcher stays on this stream, so that a hung watch is detected.
                 self.goal = if self.goal.is_some() { self.goal } else { Some(write().await?) };
             } else if cluster.percent(1) {
@@ -168,7 +173,7 @@ impl Watcher {
                         "a watch at revision {next} is cancelled by a compaction at {compacted}"
                     )
                 };
-                cluster.report.require(
+                cluster.report().require(
                     compacted == 0 || compacted > next,
                     Rule::WatchReliable,
                     what,
@@ -186,7 +191,7 @@ impl Watcher {
                          {written}"
                     )
                 };
-                cluster.report.require(revision >= written, Rule::WatchCreated, what);
+                cluster.report().require(revision >= written, Rule::WatchCreated, what);
                 self.next = revision + 1;
             }
         }
@@ -195,7 +200,7 @@ impl Watcher {
 
     /// Checks and records a response with events, or a progress notification for `revision`.
     fn take(&mut self, revision: i64, response: WatchResponse) {
-        let report = &self.cluster.report;
+        let report = self.cluster.report();
         let next = self.next;
         let changes: Vec<KeyValue> =
             response.events.into_iter().filter_map(|event| event.kv).collect();

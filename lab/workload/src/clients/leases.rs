@@ -12,27 +12,30 @@ use tenure_api::pb::etcdserverpb::{
 use tenure_api::pb::v3lockpb::LockRequest;
 use tenure_api::pb::v3lockpb::lock_client::LockClient;
 use tenure_api::{ApiError, session};
-use tenure_workload::Client;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, RETRY_DELAY, TIMEOUT, error_of, get, list, put};
+use crate::client::Client;
+use crate::environment::{Environment, RETRY_DELAY, TIMEOUT, error_of, get, list, put};
 use crate::rules::Rule;
 
 const TTL: Duration = Duration::from_secs(3);
 
 /// The time until which the lock holder's lease is guaranteed to last, or `None` if no client
 /// believes that it holds the lock.
-pub(super) type Holder = Cell<Option<Instant>>;
+pub type Holder = Cell<Option<Instant>>;
 
-pub(super) struct Lease {
-    pub(super) id: i64,
+/// A lease that was granted.
+pub struct Lease {
+    /// The id that the server has chosen.
+    pub id: i64,
     /// The earliest time at which the lease may expire: one TTL after the last acknowledged grant
     /// or keep-alive was sent.
-    pub(super) promised_until: Instant,
+    pub promised_until: Instant,
 }
 
-pub(super) async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
+/// Requests a lease. Returns `None` if the request fails.
+pub async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
     let request = LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 };
     let promised_until = Instant::now() + ttl;
     let id =
@@ -40,17 +43,17 @@ pub(super) async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
     Some(Lease { id, promised_until })
 }
 
-/// Runs a client that obtains one lease after another until `is_epoch_over` is set. It either keeps
+/// Runs a client that obtains one lease after another until the epoch is over. It either keeps
 /// each lease alive for a while, or takes a shared lock with it. At the end it waits until all
 /// leased keys have been deleted.
-pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
-    while !cluster.is_epoch_over.get() {
+pub async fn run(cluster: Rc<impl Environment>, holder: Rc<Holder>) {
+    while !cluster.is_epoch_over() {
         let client = cluster.connect().await;
         if let Some(mut lease) = grant(&client, TTL).await {
             if cluster.percent(50) {
-                keep_alive(&cluster, client, &mut lease).await;
+                keep_alive(&*cluster, client, &mut lease).await;
             } else {
-                lock(&cluster, &client, &lease, &holder).await;
+                lock(&*cluster, &client, &lease, &holder).await;
             }
         }
         cluster.pause(800).await;
@@ -69,7 +72,11 @@ pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
 
 /// Attaches a key to the lease, and renews the lease for a while, on any member. Checks that
 /// neither the key nor the lease disappears before the TTL has run out.
-async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) -> Option<()> {
+async fn keep_alive(
+    cluster: &impl Environment,
+    mut client: Client,
+    lease: &mut Lease,
+) -> Option<()> {
     let key = format!("leased/{:x}", lease.id);
     client
         .with_timeout(client.kv().put(PutRequest { lease: lease.id, ..put(&key, "") }))
@@ -91,14 +98,14 @@ async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) ->
         };
         match exists {
             Some(true) => {
-                cluster.report.pass(Rule::LeaseNotEarly);
+                cluster.report().pass(Rule::LeaseNotEarly);
                 if is_renewal {
                     lease.promised_until = sent_at + TTL;
                 }
             }
             Some(false) => {
                 let left = lease.promised_until - Instant::now();
-                cluster.report.require(left.is_zero(), Rule::LeaseNotEarly, || {
+                cluster.report().require(left.is_zero(), Rule::LeaseNotEarly, || {
                     format!("{key} is gone {left:?} early")
                 });
             }
@@ -109,7 +116,7 @@ async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) ->
 }
 
 /// Sends one keep-alive. Returns whether the lease still exists, or `None` if the request fails.
-pub(super) async fn renew(client: &Client, id: i64) -> Option<bool> {
+pub async fn renew(client: &Client, id: i64) -> Option<bool> {
     let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
     let mut responses = client
         .with_timeout(LeaseClient::new(client.grpc()).lease_keep_alive(requests))
@@ -118,19 +125,19 @@ pub(super) async fn renew(client: &Client, id: i64) -> Option<bool> {
     Some(timeout(TIMEOUT, responses.message()).await.ok()?.ok()??.ttl > 0)
 }
 
-async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder) {
+async fn lock(cluster: &impl Environment, client: &Client, lease: &Lease, holder: &Holder) {
     let request = LockRequest { name: "leased/lock".into(), lease: lease.id };
     let is_locked = client.with_timeout(LockClient::new(client.grpc()).lock(request)).await.is_ok();
     if is_locked && Instant::now() < lease.promised_until {
         let other =
             holder.replace(Some(lease.promised_until)).filter(|&until| Instant::now() < until);
-        cluster.report.require(other.is_none(), Rule::LockExclusive, || {
+        cluster.report().require(other.is_none(), Rule::LockExclusive, || {
             "two clients hold the lock".to_owned()
         });
         cluster.pause(600).await;
         holder.set(holder.get().filter(|&until| until != lease.promised_until));
     } else if is_locked {
-        cluster.report.skip(Rule::LockExclusive, "the lease may have expired");
+        cluster.report().skip(Rule::LockExclusive, "the lease may have expired");
     }
     // If the revocation fails, the lease expires.
     let _ = client
@@ -142,22 +149,22 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
 
 /// Checks exactly-once writes: sends puts with a session id and a serial number, and retries each
 /// on any member until it gets a response. The key's version shows how many puts were executed.
-pub(super) async fn write_once(cluster: Rc<Cluster>) {
-    while !cluster.is_epoch_over.get() {
-        write_in_session(&cluster).await;
+pub async fn write_once(cluster: Rc<impl Environment>) {
+    while !cluster.is_epoch_over() {
+        write_in_session(&*cluster).await;
     }
 }
 
 /// Writes with one session, until the final checks begin or the session has become useless.
-async fn write_in_session(cluster: &Cluster) {
+async fn write_in_session(cluster: &impl Environment) {
     let session = cluster
         .retry(async |client: Client| grant(&client, Duration::from_hours(1)).await)
         .await
         .id;
-    let key = format!("once/{}/{session:x}", cluster.epoch.get());
+    let key = format!("once/{}/{session:x}", cluster.epoch());
     let mut serial = 1;
     let mut client = cluster.connect().await;
-    while !cluster.is_epoch_over.get() {
+    while !cluster.is_epoch_over() {
         let mut request = Request::new(PutRequest { prev_kv: true, ..put(&key, "") });
         for (name, value) in
             [(session::SESSION, format!("{session:x}")), (session::SERIAL, serial.to_string())]
@@ -168,7 +175,7 @@ async fn write_in_session(cluster: &Cluster) {
             Ok(response) => {
                 let version = response.prev_kv.map_or(0, |pair| pair.version) + 1;
                 let what = || format!("after {serial} writes the key has version {version}");
-                cluster.report.require(version == serial, Rule::ExecutedAtMostOnce, what);
+                cluster.report().require(version == serial, Rule::ExecutedAtMostOnce, what);
                 serial += 1;
             }
             // Retrying cannot succeed: either the session belongs to the user from before
@@ -177,7 +184,7 @@ async fn write_in_session(cluster: &Cluster) {
                 if status.code() == Code::PermissionDenied
                     || error_of(&status) == Some(ApiError::NoSpace) =>
             {
-                cluster.report.skip(Rule::ExecutedAtMostOnce, "a write cannot be retried");
+                cluster.report().skip(Rule::ExecutedAtMostOnce, "a write cannot be retried");
                 return cluster.pause(2000).await;
             }
             Err(_) => client = cluster.connect().await,
