@@ -30,7 +30,7 @@ const MAX_PREEMPTIONS: u64 = 200;
 const USAGE: &str =
     "tests/planted/run [--only NAME…] [--tenth K] [--max-seeds N] [--from N] [--head] \
     [--write] [--list]
-    [--build] [--unproven] [--exhaustive] [--servers]
+    [--build] [--unproven] [--exhaustive] [--servers] [--copy] [--real-server]
 
   --only NAME…   search only for these faults
   --tenth K      search for every tenth fault, starting with the K-th
@@ -42,7 +42,9 @@ const USAGE: &str =
   --build        build both simulators with the faults, check that each rule has one, and exit
   --exhaustive   search for the faults of the Raft core with the model checker
   --servers      search for the faults of tests/planted/servers, in whole servers
-  --unproven     search for the faults that no seed has detected so far";
+  --unproven     search for the faults that no seed has detected so far
+  --copy         copy the tree with the faults, print its directory, and exit
+  --real-server  build a real server with the faults, print its path, and exit";
 
 /// The command-line arguments, which `USAGE` describes.
 #[derive(Debug)]
@@ -58,6 +60,8 @@ struct Arguments {
     build: bool,
     unproven: bool,
     exhaustive: bool,
+    copy: bool,
+    real_server: bool,
 }
 
 fn main() -> ExitCode {
@@ -84,6 +88,8 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         build: false,
         unproven: false,
         exhaustive: false,
+        copy: false,
+        real_server: false,
     };
     let mut words = words.peekable();
     while let Some(word) = words.next() {
@@ -99,6 +105,8 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--build" => arguments.build = true,
             "--unproven" => arguments.unproven = true,
             "--exhaustive" => arguments.exhaustive = true,
+            "--copy" => arguments.copy = true,
+            "--real-server" => arguments.real_server = true,
             "--only" => {
                 while let Some(name) = words.next_if(|word| !word.starts_with("--")) {
                     arguments.only.push(name);
@@ -118,6 +126,16 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
             let faults = fault::read_all(&root.join(simulator.faults()))?;
             table::write(&root.join(simulator.page()), &table::markdown(&faults))?;
         }
+        return Ok(true);
+    }
+    if arguments.copy || arguments.real_server {
+        let target_dir = target_dir(&root);
+        let mut path =
+            tree::copy(&root, &target_dir, arguments.source, &tree::proven_faults(&root)?)?;
+        if arguments.real_server {
+            path = tree::build_real_server(&path, &target_dir)?;
+        }
+        println!("{}", path.display());
         return Ok(true);
     }
     let directory = root.join(arguments.simulator.faults());

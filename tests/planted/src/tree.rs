@@ -18,6 +18,9 @@ const BINARY: &str = "tenure-planted";
 /// The name of the copy's binary for the simulator of whole servers.
 const SERVERS_BINARY: &str = "tenure-server-sim-planted";
 
+/// The name of the copy's binary for `tests/faults`, which is a real server.
+const REAL_BINARY: &str = "tenure-planted-server";
+
 /// The crates that the simulators link but hardly run: TLS, the JSON gateway and the migration.
 /// Leaving them unoptimized shortens the build.
 const UNOPTIMIZED: [&str; 13] = [
@@ -171,9 +174,8 @@ pub fn build(
     mark_version(&mut files)?;
     let tree = target_dir.join("planted/tree");
     write_tree(&tree, &files)?;
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // Not `--locked`: dependencies that the copy does not need are removed from its Cargo.lock.
-    cargo.args(["build", "--profile=simulation", "--offline", "--quiet"]);
+    let mut cargo = cargo_build(&tree, target_dir);
+    cargo.arg("--profile=simulation");
     // Always selecting both packages gives their dependencies the same features, so that the two
     // simulators share one build.
     cargo.args(["--package", "tenure", "--package", "tenure-server-sim"]);
@@ -181,15 +183,51 @@ pub fn build(
     for package in UNOPTIMIZED {
         cargo.args(["--config", &format!("profile.simulation.package.{package}.opt-level=0")]);
     }
+    run(cargo, &tree).map(|()| target_dir.join("simulation"))
+}
+
+/// Copies the tree like [`build`], but keeps the whole binary crate. Returns the copy's directory.
+pub fn copy(
+    root: &Path,
+    target_dir: &Path,
+    source: Source,
+    faults: &[Fault],
+) -> Result<PathBuf, String> {
+    let mut files = read_tree(root, source)?;
+    plant(&mut files, faults)?;
+    let manifest = self::source(&files, "tenure/Cargo.toml");
+    let manifest = manifest.replacen("[package]", "[package]\nautobins = false", 1);
+    let binary = format!("\n[[bin]]\nname = \"{REAL_BINARY}\"\npath = \"src/main.rs\"\n");
+    files.insert("tenure/Cargo.toml".to_owned(), (manifest + &binary).into());
+    mark_version(&mut files)?;
+    let tree = target_dir.join("planted/whole-tree");
+    write_tree(&tree, &files).map(|()| tree)
+}
+
+/// Builds the server in `tree`, which [`copy`] has made, as `cargo dev` does. Returns its path.
+pub fn build_real_server(tree: &Path, target_dir: &Path) -> Result<PathBuf, String> {
+    let mut cargo = cargo_build(tree, target_dir);
+    cargo.args(["--no-default-features", "--features=as-tested", "--bin", REAL_BINARY]);
+    run(cargo, tree).map(|()| target_dir.join("debug").join(REAL_BINARY))
+}
+
+fn cargo_build(tree: &Path, target_dir: &Path) -> Command {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // Not `--locked`: the copy's versions differ, and it may need fewer dependencies.
+    cargo.args(["build", "--offline", "--quiet"]);
     // The environment of this program must not affect the build of the copy.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("CARGO_PKG") || name == "CARGO_MANIFEST_DIR" {
             cargo.env_remove(name);
         }
     }
-    let status = cargo.current_dir(&tree).env("CARGO_TARGET_DIR", target_dir).status();
-    match status {
-        Ok(status) if status.success() => Ok(target_dir.join("simulation")),
+    cargo.current_dir(tree).env("CARGO_TARGET_DIR", target_dir);
+    cargo
+}
+
+fn run(mut cargo: Command, tree: &Path) -> Result<(), String> {
+    match cargo.status() {
+        Ok(status) if status.success() => Ok(()),
         Ok(status) => {
             Err(format!("the planted tree in {} does not build: {status}", tree.display()))
         }
