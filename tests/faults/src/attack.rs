@@ -1,6 +1,8 @@
 //! Injects the planned faults into the members, ends the faults, and checks that the cluster
 //! recovers in time.
 
+mod power;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -9,18 +11,16 @@ use std::time::Duration;
 
 use tenure_launcher::Signal;
 use tenure_proxy::Link;
+use tenure_workload::{Random, Recorder, Violation};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::client;
-use crate::cluster::{Cluster, LOOK};
+use crate::client::{self, ASK_TIMEOUT};
+use crate::cluster::{Cluster, LOOK, zookeeper_address};
 use crate::garbage;
 use crate::operator;
 use crate::plan::{Action, Fault, Plan, Round};
 use crate::report::Tally;
-use tenure_workload::Random;
-use tenure_workload::Recorder;
-use tenure_workload::Violation;
 
 /// Maximum time without a successful write while a majority is connected. An election takes a
 /// second or two; the rest is a margin for a busy machine with two cores.
@@ -34,8 +34,6 @@ const CATCH_UP_BOUND: Duration = Duration::from_secs(30);
 const CALM_MS: (u64, u64) = (300, 1_500);
 /// Maximum time that a member may take to exit after SIGTERM or after its removal.
 const STOP_BOUND: Duration = Duration::from_secs(10);
-/// Timeout of requests that may be retried.
-const ASK_TIMEOUT: Duration = Duration::from_millis(400);
 /// The time between two transfers of leadership.
 const MOVE_PACE: Duration = Duration::from_millis(400);
 /// Size of each of the large values that are written while a disk is full. Together they make the
@@ -85,29 +83,37 @@ impl<'a> Attack<'a> {
         }
     }
 
-    /// Plays rounds of faults until the deadline `until`.
-    pub(crate) async fn run(&mut self, plan: &mut Plan, until: Instant) -> Result<(), Violation> {
-        while Instant::now() < until {
-            let calm = self.random.between(CALM_MS.0, CALM_MS.1);
-            self.watch_until(Instant::now() + Duration::from_millis(calm)).await?;
-            let leader = leader(&self.cluster.client_ports()).await;
-            self.round(&plan.next_round(leader)).await?;
-        }
-        Ok(())
+    /// Plays one round of faults, after a pause.
+    pub(crate) async fn play_round(&mut self, plan: &mut Plan) -> Result<(), Violation> {
+        let calm = self.random.between(CALM_MS.0, CALM_MS.1);
+        self.watch_until(Instant::now() + Duration::from_millis(calm)).await?;
+        let leader = self.cluster.leader().await;
+        self.round(&plan.next_round(leader)).await
+    }
+
+    /// The number of power cuts so far.
+    pub(crate) fn cuts(&self) -> u64 {
+        self.tally.cuts.values().sum()
     }
 
     async fn round(&mut self, round: &Round) -> Result<(), Violation> {
         let begin = round.faults.iter().enumerate().map(|(at, fault)| (fault.begins, at, true));
         let end = round.faults.iter().enumerate().map(|(at, fault)| (fault.ends, at, false));
         let mut events: Vec<(Duration, usize, bool)> = begin.chain(end).collect();
-        events.sort_unstable();
+        events.sort_unstable_by_key(|&(when, at, is_begin)| (when, !is_begin, at));
         self.recorder.begin_gaps();
-        let started = Instant::now();
+        let mut started = Instant::now();
         for (when, at, is_begin) in events {
             self.watch_until(started + when).await?;
             let fault = &round.faults[at];
             self.say(&format!("{} {}", if is_begin { "begins:" } else { "  ends:" }, fault.action));
-            if is_begin { self.begin(at, fault).await? } else { self.end(at, fault).await? }
+            if is_begin {
+                self.begin(at, fault).await?;
+            } else {
+                self.end(at, fault).await?;
+            }
+            // A fault that waits for its moment postpones the rest of the round.
+            started = Instant::now() - when;
         }
         self.heal(round).await
     }
@@ -184,6 +190,7 @@ impl<'a> Attack<'a> {
                     self.cluster.member(member).kill();
                 }
             }
+            Action::CutPower(members, moment) => self.cut_power(members, *moment).await?,
             Action::Stop(member) => {
                 self.told_to_stop.insert(*member);
                 self.cluster.member(*member).signal(Signal::TERM);
@@ -205,7 +212,8 @@ impl<'a> Attack<'a> {
             }
             Action::Garbage => {
                 let all = self.cluster.ports;
-                let of_member = |at| [all.client(at), all.peer(at), all.extra(at)];
+                let of_member =
+                    |at| [all.client(at), all.peer(at), all.extra(at), zookeeper_address(all, at)];
                 let ports = (0..all.members).flat_map(of_member).map(|it| it.port()).collect();
                 let random = self.random.split();
                 self.help(at, garbage::send_for_ever(ports, random));
@@ -225,7 +233,7 @@ impl<'a> Attack<'a> {
             helper.abort();
         }
         match &fault.action {
-            Action::Kill(members) => {
+            Action::Kill(members) | Action::CutPower(members, _) => {
                 for &member in members {
                     self.cluster.start(member).map_err(|error| broken(&error))?;
                 }
@@ -315,22 +323,8 @@ impl<'a> Attack<'a> {
 }
 
 /// Reports an error of this program or of the machine, rather than of Tenure, as a violation.
-fn broken(error: &dyn std::error::Error) -> Violation {
+pub(crate) fn broken(error: &dyn std::error::Error) -> Violation {
     Violation::new("this machine", error.to_string())
-}
-
-/// Returns the index of the member that reports itself as the leader with the highest term, among
-/// the members that respond.
-pub(crate) async fn leader(ports: &[u16]) -> Option<usize> {
-    let mut newest = None;
-    for (at, &port) in ports.iter().enumerate() {
-        let Some(client) = client::connect(port, ASK_TIMEOUT).await else { continue };
-        let Ok(status) = client.status().await else { continue };
-        if status.header.is_some_and(|header| header.member_id == status.leader) {
-            newest = newest.max(Some((status.raft_term, at)));
-        }
-    }
-    newest.map(|(_, at)| at)
 }
 
 /// Repeatedly transfers leadership to a random other member, and counts the successful transfers in

@@ -19,6 +19,9 @@ const NARROW_BYTES_PER_S: [u64; 3] = [300_000, 1 << 20, 10 << 20];
 pub(crate) enum Kind {
     Kill,
     KillSeveral,
+    PowerLoss,
+    PowerLossSeveral,
+    PowerLossAll,
     Stop,
     Pause,
     PauseSeveral,
@@ -34,9 +37,12 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Kind; 14] = [
+    pub(crate) const ALL: [Kind; 17] = [
         Kind::Kill,
         Kind::KillSeveral,
+        Kind::PowerLoss,
+        Kind::PowerLossSeveral,
+        Kind::PowerLossAll,
         Kind::Stop,
         Kind::Pause,
         Kind::PauseSeveral,
@@ -55,6 +61,9 @@ impl Kind {
         match self {
             Kind::Kill => "kill -9 of one",
             Kind::KillSeveral => "kill -9 of several at once",
+            Kind::PowerLoss => "power loss of one",
+            Kind::PowerLossSeveral => "power loss of a majority",
+            Kind::PowerLossAll => "power loss of all",
             Kind::Stop => "SIGTERM",
             Kind::Pause => "SIGSTOP of one",
             Kind::PauseSeveral => "SIGSTOP of several",
@@ -70,12 +79,25 @@ impl Kind {
         }
     }
 
+    pub(crate) fn is_power_loss(self) -> bool {
+        matches!(self, Kind::PowerLoss | Kind::PowerLossSeveral | Kind::PowerLossAll)
+    }
+
+    /// Whether this kind of fault needs nothing but a member's process and its disk.
+    pub(crate) fn suits_any_program(self) -> bool {
+        let is_signal = matches!(self, Kind::Stop | Kind::Pause | Kind::PauseSeveral);
+        is_signal || matches!(self, Kind::Kill | Kind::KillSeveral) || self.is_power_loss()
+    }
+
     /// Whether this kind of fault never disturbs a member for long.
     fn is_gentle(self) -> bool {
         match self {
             Kind::Slow | Kind::Garbage | Kind::MoveLeader => true,
             Kind::Kill
             | Kind::KillSeveral
+            | Kind::PowerLoss
+            | Kind::PowerLossSeveral
+            | Kind::PowerLossAll
             | Kind::Stop
             | Kind::Pause
             | Kind::PauseSeveral
@@ -89,11 +111,33 @@ impl Kind {
     }
 }
 
+/// The moment at which the power is cut. It refers to the first of the affected members.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Moment {
+    Any,
+    Checkpoint,
+    Compaction,
+    SnapshotTransfer,
+}
+
+impl Moment {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Moment::Any => "at any moment",
+            Moment::Checkpoint => "during a checkpoint",
+            Moment::Compaction => "during a compaction",
+            Moment::SnapshotTransfer => "during a snapshot transfer",
+        }
+    }
+}
+
 /// The concrete action of a fault. Members are identified by their index.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Action {
     /// Kills these members at once with SIGKILL, and restarts them when the fault ends.
     Kill(Vec<usize>),
+    /// Cuts the power of these members at once, and restarts them when the fault ends.
+    CutPower(Vec<usize>, Moment),
     /// Stops the member with SIGTERM, and restarts it when the fault ends.
     Stop(usize),
     /// Pauses these members with SIGSTOP, and resumes them with SIGCONT when the fault ends.
@@ -164,7 +208,9 @@ impl Round {
 impl Action {
     fn harmed(&self) -> Vec<usize> {
         match self {
-            Action::Kill(members) | Action::Pause(members) => members.clone(),
+            Action::Kill(members) | Action::CutPower(members, _) | Action::Pause(members) => {
+                members.clone()
+            }
             Action::Stop(member) | Action::Replace(member) | Action::FillDisk { member, .. } => {
                 vec![*member]
             }
@@ -179,6 +225,7 @@ impl Fault {
             Action::Links { links, link: Link { outage: Some(_), .. } } => links.clone(),
             Action::Links { link: Link { outage: None, .. }, .. }
             | Action::Kill(_)
+            | Action::CutPower(..)
             | Action::Stop(_)
             | Action::Pause(_)
             | Action::FillDisk { .. }
@@ -196,6 +243,9 @@ impl fmt::Display for Action {
         };
         match self {
             Action::Kill(members) => write!(f, "kill -9 {}", names(members)),
+            Action::CutPower(members, moment) => {
+                write!(f, "power loss of {} {}", names(members), moment.name())
+            }
             Action::Stop(member) => write!(f, "SIGTERM {}", names(&[*member])),
             Action::Pause(members) => write!(f, "SIGSTOP {}", names(members)),
             Action::Links { links, link } => {
@@ -260,6 +310,10 @@ impl Plan {
                 let lasts = Duration::from_millis(lasts);
                 round.faults.push(Fault { kind, action, begins, ends: begins + lasts });
             } else {
+                // A kind that lacks only unharmed members begins the next round.
+                if !round.faults.is_empty() {
+                    self.deck.push(kind);
+                }
                 break;
             }
         }
@@ -289,6 +343,7 @@ impl Plan {
     fn lasts_ms(&mut self, kind: Kind) -> u64 {
         let (low, high) = match kind {
             Kind::Kill | Kind::KillSeveral | Kind::Stop => (100, 4_000),
+            Kind::PowerLoss | Kind::PowerLossSeveral | Kind::PowerLossAll => (0, 1_500),
             // A pause outlasts the election timeout and the idle timeout of connections, and
             // sometimes the handshake timeout.
             Kind::Pause | Kind::PauseSeveral => (3_200, 8_000),
@@ -307,6 +362,9 @@ impl Plan {
             Kind::Stop => Action::Stop(first),
             Kind::Pause => Action::Pause(vec![first]),
             Kind::KillSeveral => Action::Kill(self.several(order)?),
+            Kind::PowerLoss => self.cut_power(order, 1)?,
+            Kind::PowerLossSeveral => self.cut_power(order, self.members / 2 + 1)?,
+            Kind::PowerLossAll => self.cut_power(order, self.members)?,
             Kind::PauseSeveral => Action::Pause(self.several(order)?),
             Kind::Isolate => {
                 let links = others.iter().flat_map(|&other| [(first, other), (other, first)]);
@@ -349,6 +407,19 @@ impl Plan {
             Kind::Replace => return None,
         };
         Some(action)
+    }
+
+    /// Picks a moment, and `count` members from the front of `order`, if it has as many.
+    fn cut_power(&mut self, order: &[usize], count: usize) -> Option<Action> {
+        let moment = match self.random.below(8) {
+            // A member that is down already could keep the moment from coming.
+            _ if order.len() < self.members => Moment::Any,
+            0..2 => Moment::Any,
+            2..4 => Moment::Checkpoint,
+            4..6 => Moment::Compaction,
+            _ => Moment::SnapshotTransfer,
+        };
+        Some(Action::CutPower(order.get(..count)?.to_vec(), moment))
     }
 
     /// Picks at least a majority of all members from the front of `order`. Returns `None` if

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use tokio::runtime::Builder;
+use tokio::task::LocalSet;
 
 /// Runs `program` with the parsed arguments, or prints `usage` if they are invalid. `program`
 /// returns `Ok(true)` if it found no violation; any other result gives a failure exit code.
@@ -19,8 +20,8 @@ pub(crate) fn run<A>(
         }
     };
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    match runtime.map_err(|error| error.to_string()).and_then(|it| it.block_on(program(arguments)))
-    {
+    let runtime = runtime.map_err(|error| error.to_string());
+    match runtime.and_then(|runtime| LocalSet::new().block_on(&runtime, program(arguments))) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(why) => {

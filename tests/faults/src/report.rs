@@ -6,14 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tenure_workload::Operation;
+use tenure_workload::{Operation, Report};
 
-use crate::plan::Kind;
+use crate::plan::{Kind, Moment};
 
 /// The counts of a run's faults and client operations.
 #[derive(Default)]
 pub(crate) struct Tally {
     faults: BTreeMap<Kind, (u64, Duration)>,
+    /// The number of power cuts, by the moment at which they have hit.
+    pub(crate) cuts: BTreeMap<Moment, u64>,
+    /// The number of passed checks, by rule.
+    pub(crate) checks: BTreeMap<&'static str, u64>,
     pub(crate) full_disks_met: u64,
     pub(crate) leaders_moved: Arc<AtomicU64>,
     operations: BTreeMap<&'static str, [u64; 3]>,
@@ -26,6 +30,11 @@ impl Tally {
         let (count, longest) = self.faults.entry(kind).or_default();
         *count += 1;
         *longest = gap.max(*longest);
+    }
+
+    /// Adds the checks that have passed in `report`.
+    pub(crate) fn count_checks(&mut self, report: &Report) {
+        self.checks.extend(report.passed().into_iter().map(|(rule, count)| (rule.name(), count)));
     }
 
     /// Counts the clients' operations by kind and outcome.
@@ -53,6 +62,9 @@ impl fmt::Display for Tally {
         for (kind, (count, gap)) in &self.faults {
             writeln!(f, "{:<36} {count:>6}  {:>6.1} s", kind.name(), gap.as_secs_f64())?;
         }
+        for (moment, count) in &self.cuts {
+            writeln!(f, "{:<36} {count:>6}", format!("cuts {}", moment.name()))?;
+        }
         let moved = self.leaders_moved.load(Ordering::Relaxed);
         writeln!(
             f,
@@ -63,6 +75,7 @@ impl fmt::Display for Tally {
         for (name, [completed, refused, unknown]) in &self.operations {
             writeln!(f, "{name:<36} {completed:>8} {refused:>8} {unknown:>8}")?;
         }
-        Ok(())
+        writeln!(f, "{:<36} {:>8}", "rule", "passed")?;
+        self.checks.iter().try_for_each(|(rule, count)| writeln!(f, "{rule:<36} {count:>8}"))
     }
 }

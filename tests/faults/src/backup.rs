@@ -1,0 +1,111 @@
+//! The check of the continuous backup: a restore to a revision gives the keys that a client has
+//! read at that revision, whatever faults have followed.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use tenure_api::pb::etcdserverpb::RangeRequest;
+use tenure_api::pb::mvccpb::KeyValue;
+use tenure_launcher::{Ports, free_ports};
+use tenure_workload::{Client, Report, Rule, TIMEOUT, get};
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{self, Cluster, Program};
+use crate::{address, client};
+
+/// Maximum time until the last write is in the backup, and until a restored member serves.
+const BOUND: Duration = Duration::from_secs(30);
+
+/// The result of a linearizable read of all keys.
+pub(crate) struct State {
+    revision: i64,
+    /// The keys without a lease. A restored cluster ends the leases.
+    pairs: Vec<KeyValue>,
+}
+
+impl State {
+    pub(crate) async fn read(client: Client) -> Option<State> {
+        let request = RangeRequest { range_end: "\0".into(), ..get("\0") };
+        let mut response = client.with_timeout(client.kv().range(request)).await.ok()?;
+        response.kvs.retain(|pair| pair.lease == 0);
+        Some(State { revision: response.header?.revision, pairs: response.kvs })
+    }
+}
+
+/// Restores each of `states`, and replays the whole backup. Only a full disk may cause a gap.
+pub(crate) async fn check(
+    cluster: &Cluster,
+    states: &[State],
+    has_filled_a_disk: bool,
+    directory: &Path,
+    report: &Report,
+) {
+    let excuse = has_filled_a_disk.then_some("a full disk may have caused a gap");
+    let deadline = Instant::now() + BOUND;
+    for State { revision, pairs } in states {
+        let directory = directory.join(format!("restored-{revision}"));
+        match restore(cluster, *revision, &directory, deadline).await {
+            Ok(restored) => {
+                let what = || format!("a restore to the revision {revision} has other keys");
+                report.require(restored.pairs == *pairs, Rule::RestoreEqualsHistory, what);
+            }
+            Err(why) => report.require_unless(excuse, false, Rule::RestoreIsComplete, || why),
+        }
+    }
+    let verified = run(backup_command(cluster, "verify")).await;
+    let what = || verified.clone().err().unwrap_or_default();
+    report.require_unless(excuse, verified.is_ok(), Rule::NoGapBelowTheCap, what);
+}
+
+/// Restores a cluster of one member to `revision`, and reads its keys. Until `deadline`, the
+/// revision may still have to be uploaded.
+async fn restore(
+    cluster: &Cluster,
+    revision: i64,
+    directory: &Path,
+    deadline: Instant,
+) -> Result<State, String> {
+    let ports = Ports { host: address::own(), first: free_ports(Ports::PER_MEMBER), members: 1 };
+    let binary = cluster.binary.clone();
+    let mut restored = tenure_launcher::Cluster::new(ports.members(directory), move |_| {
+        let mut command = cluster::command(&binary);
+        command.arg("serve");
+        command
+    });
+    loop {
+        let member = &restored.members[0];
+        let mut command = backup_command(cluster, "restore");
+        command.args(["--to", &revision.to_string(), "--name", &member.name]);
+        command.arg("--data-dir").arg(&member.data_dir);
+        command.args(["--initial-cluster", &restored.initial_cluster()]);
+        command.args(["--initial-advertise-peer-urls", &member.peer_url()]);
+        match run(command).await {
+            Ok(()) => break,
+            Err(why) if Instant::now() > deadline => return Err(why),
+            Err(_) => sleep(Duration::from_millis(500)).await,
+        }
+    }
+    restored.launch_missing()?;
+    let member = &restored.members[0];
+    cluster::serves(Program::Server, member, BOUND).await?;
+    let client = client::connect(member.client_port, 5 * TIMEOUT).await;
+    State::read(client.ok_or("it does not listen")?).await.ok_or("its keys cannot be read".into())
+}
+
+fn backup_command(cluster: &Cluster, action: &str) -> Command {
+    let mut command = cluster::command(&cluster.binary);
+    command.args(["backup", action]).args(&cluster.backup_flags()[..2]);
+    command
+}
+
+async fn run(command: Command) -> Result<(), String> {
+    let text = format!("{command:?}");
+    let output = tokio::process::Command::from(command).output().await;
+    let output = output.map_err(|error| format!("{text}: {error}"))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let printed = [output.stdout, output.stderr].concat();
+    Err(format!("{text}: {}", String::from_utf8_lossy(&printed)))
+}
