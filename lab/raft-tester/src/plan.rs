@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::protocol::quote;
 use crate::rule::Rule;
-use crate::script::{Action, Step, parse_script};
+use crate::script::{Step, parse_script};
 use crate::stage::Stage;
 
 /// The maximum number of nodes.
@@ -129,7 +129,7 @@ impl FromStr for Plan {
         }
         plan.steps = parse_script(&steps.join("\n"), plan.nodes)?;
         plan.length_ms = plan.steps.iter().map(|step| step.at_ms).fold(plan.length_ms, u64::max);
-        let is_admin = |step: &Step| matches!(step.action, Action::Admin(..));
+        let is_admin = |step: &Step| step.action.is_administrative();
         if plan.stage != Stage::Membership
             && (plan.voters.is_some() || plan.steps.iter().any(is_admin))
         {

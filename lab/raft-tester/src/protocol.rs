@@ -113,6 +113,8 @@ pub(crate) struct Capabilities {
     election_timeout: f64,
     pub(crate) ordered_links: bool,
     pub(crate) steady_clock: bool,
+    /// Whether the program can replace all voters in one request.
+    pub(crate) set_voters: bool,
     /// The sizes of the quorums by the number of voters, where they are not majorities.
     quorums: BTreeMap<usize, QuorumSizes>,
 }

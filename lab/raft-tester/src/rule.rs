@@ -174,7 +174,8 @@ impl Rule {
             ),
             Rule::NewerTerm => (
                 "Newer Term",
-                "A node adopts a newer term from a reply, as it does from a request (figure 2).",
+                "A node adopts a newer term from a reply, as it does from a request, and has no \
+                 vote in it yet (figure 2).",
             ),
             Rule::ElectionTimer => (
                 "Election Timer",

@@ -51,6 +51,8 @@ pub enum Action {
     Retry(NodeId, char),
     /// Sends an administrator's request to the first node, about the second.
     Admin(NodeId, Change, NodeId),
+    /// Asks a node to make these nodes the voters, and to remove all other members.
+    SetVoters(NodeId, Vec<NodeId>),
 }
 
 /// The kind of an administrator's request.
@@ -167,6 +169,11 @@ pub(crate) fn names(nodes: &[NodeId], separator: &str) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(separator)
 }
 
+/// Returns a phrase about [`Action::SetVoters`] that follows the word "to".
+pub(crate) fn describe_voters(voters: &[NodeId]) -> String {
+    format!("set the voters to {}", names(voters, " "))
+}
+
 impl Action {
     /// Whether the action is a fault, rather than a repair or a request.
     pub fn is_fault(&self) -> bool {
@@ -178,7 +185,13 @@ impl Action {
                 | Action::Request(..)
                 | Action::Retry(..)
                 | Action::Admin(..)
+                | Action::SetVoters(..)
         )
+    }
+
+    /// Whether the action is an administrator's request, which only the stage `membership` has.
+    pub fn is_administrative(&self) -> bool {
+        matches!(self, Action::Admin(..) | Action::SetVoters(..))
     }
 
     /// Returns the action in words.
@@ -211,6 +224,9 @@ impl Action {
             }
             Action::Admin(node, change, target) => {
                 format!("the administrator asks {node} to {}", change.describe(*target))
+            }
+            Action::SetVoters(node, voters) => {
+                format!("the administrator asks {node} to {}", describe_voters(voters))
             }
             Action::Request(node, operation, key) => {
                 let verb = match operation {
@@ -279,6 +295,10 @@ impl Action {
             }
             ["cas", name, word] => Action::Request(node(name)?, Operation::Cas, key(word)?),
             ["retry", name, word] => Action::Retry(node(name)?, key(word)?),
+            ["set_voters", name, ref voters @ ..] if !voters.is_empty() => {
+                let voters = voters.iter().map(|name| node(name)).collect::<Result<_, _>>()?;
+                Action::SetVoters(node(name)?, voters)
+            }
             [verb, name, target] => {
                 let change = Change::ALL.into_iter().find(|change| change.name() == verb);
                 let change = change.ok_or(UNKNOWN_VERB)?;
@@ -340,6 +360,9 @@ impl fmt::Display for Action {
             Action::Hold((from, to), nth, ms) => write!(f, "hold {from}>{to} {nth} {ms}"),
             Action::Retry(node, key) => write!(f, "retry {node} {key}"),
             Action::Admin(node, change, target) => write!(f, "{} {node} {target}", change.name()),
+            Action::SetVoters(node, voters) => {
+                write!(f, "set_voters {node} {}", names(voters, " "))
+            }
             Action::Request(node, Operation::WriteZero, key) => write!(f, "write {node} {key} 0"),
             Action::Request(node, operation, key) => write!(f, "{} {node} {key}", verb(operation)),
         }

@@ -2,6 +2,7 @@
 //! `is_on` is false. `storage.rs` writes the persistent state before any message leaves.
 
 mod extensions;
+mod mistakes;
 
 use std::collections::BTreeMap;
 
@@ -55,6 +56,8 @@ pub(super) struct Server {
     contacts: Contacts,
     /// The last index on disk, if writes finish in the background.
     pub(super) written_index: Option<u64>,
+    /// The log that a snapshot has replaced, which only one mistake keeps.
+    replaced_log: Option<Log>,
 
     pub(super) io: Io,
 }
@@ -75,6 +78,7 @@ impl Server {
             sessions: log.snapshot.sessions.clone(),
             contacts: Contacts::new(&io),
             written_index: None,
+            replaced_log: None,
             log,
             votes: Vec::new(),
             next_index: BTreeMap::new(),
@@ -101,6 +105,9 @@ impl Server {
 
         // 1. The sender has been deposed (§5.1).
         if term < self.current_term && !self.is_on(Switch::ObeyStaleLeader) {
+            if self.is_on(Switch::ResetOnStaleAppend) && self.role != Role::Leader {
+                self.io.reset_election_timer();
+            }
             return reply(false);
         }
         self.follow_leader(term, leader);
@@ -123,6 +130,7 @@ impl Server {
             let is_conflict = self.log.entry(index).is_some_and(|ours| ours.term != entry.term);
             if is_conflict && !self.is_on(Switch::KeepConflicts) {
                 self.log.delete_after(index - 1);
+                self.fail_truncated_requests(index);
             }
             // 4. The entry is new.
             if index > self.log.last_index() {
@@ -161,6 +169,10 @@ impl Server {
         if self.is_on(Switch::LongestLogWins) {
             return last_log_index >= self.log.last_index();
         }
+        if self.is_on(Switch::VoteNeedsLongerLog) {
+            return last_log_term >= self.log.last_term()
+                && last_log_index >= self.log.last_index();
+        }
         if self.is_on(Switch::VoteByCommitIndex) {
             return last_log_term >= self.log.last_term() && last_log_index >= self.commit_index;
         }
@@ -178,12 +190,16 @@ impl Server {
         let ignores_term = match rpc {
             Rpc::RequestVoteReply { .. } => self.is_on(Switch::IgnoreVoteReplyTerm),
             Rpc::AppendEntriesReply { .. } => self.is_on(Switch::IgnoreAppendReplyTerm),
+            Rpc::PreVote { .. } | Rpc::PreVoteReply { .. } => self.is_on(Switch::IgnorePreVoteTerm),
             _ => false,
         };
+        let is_reply = matches!(rpc, Rpc::RequestVoteReply { .. } | Rpc::AppendEntriesReply { .. });
         // Any message from a newer term ends the current one (§5.1).
         if term > self.current_term && !ignores_term {
             self.current_term = term;
-            self.voted_for = None;
+            if !(is_reply && self.is_on(Switch::KeepVoteOnReply)) {
+                self.voted_for = None;
+            }
             if self.role == Role::Leader && self.is_on(Switch::StepDownWithoutTimer) {
                 self.io.timer_ms = None;
             } else if self.role == Role::Leader {
@@ -307,7 +323,7 @@ impl Server {
             return self.io.respond(caller, refusal);
         }
         match command {
-            Command::Read { .. } if self.is_on(Switch::ReadLocally) || self.has_lease() => {
+            Command::Read { .. } if self.skips_confirmation() || self.has_lease() => {
                 return self.io.respond(caller, self.state_machine.apply(&command));
             }
             Command::Write { .. } if self.is_on(Switch::RespondBeforeCommit) => {
@@ -316,6 +332,9 @@ impl Server {
             Command::Read { .. } | Command::Write { .. } | Command::Cas { .. } => {
                 self.waiting.insert(self.log.last_index() + 1, (self.current_term, caller.clone()));
             }
+        }
+        if matches!(command, Command::Read { .. }) && self.is_on(Switch::ReadCommitsLog) {
+            self.commit_index = self.log.last_index();
         }
         let caller = self.is_on(Switch::Sessions).then_some(caller);
         self.log.entries.push(Entry { term: self.current_term, command, caller });
@@ -339,10 +358,11 @@ impl Server {
             prev_log_index = prev_log_index.min(self.log.snapshot_index());
             max_entries = usize::MAX;
         }
-        let Some(prev_log_term) = self.log.term(prev_log_index) else {
+        let log = self.replaced_log_after(prev_log_index).unwrap_or(&self.log);
+        let Some(prev_log_term) = log.term(prev_log_index) else {
             return self.send(follower, Rpc::InstallSnapshot(self.log.snapshot.clone()));
         };
-        let missing = self.log.entries_after(prev_log_index);
+        let missing = log.entries_after(prev_log_index);
         let entries = missing.iter().take(max_entries).cloned().collect();
         let leader_commit = self.commit_index;
         let request = AppendEntries { prev_log_index, prev_log_term, entries, leader_commit };
@@ -425,6 +445,7 @@ impl Server {
         let is_redundant =
             index <= self.commit_index || self.log.term(index) == Some(snapshot.last_included_term);
         if !is_redundant || self.is_on(Switch::InstallStaleSnapshot) {
+            let snapshot = self.mix_log_into(snapshot);
             self.commit_index = index;
             self.last_applied = index;
             if !self.is_on(Switch::SkipSnapshotData) {

@@ -21,6 +21,11 @@ pub(super) enum Command {
 pub(super) struct StateMachine(BTreeMap<String, u64>);
 
 impl StateMachine {
+    /// Copies all keys of `other`, and keeps the keys that it lacks.
+    pub(super) fn overwrite_with(&mut self, other: StateMachine) {
+        self.0.extend(other.0);
+    }
+
     /// Executes `command`, and returns the body of its response.
     pub(super) fn apply(&mut self, command: &Command) -> Value {
         let (Command::Read { key } | Command::Write { key, .. } | Command::Cas { key, .. }) =

@@ -179,6 +179,14 @@ switches! {
         "Reset the election timer when refusing a vote",
         "A candidate that cannot win then keeps the others from trying (figure 2).";
 
+        ResetOnStaleAppend, "reset-on-stale-append", Election,
+        "Reset the election timer on AppendEntries of an earlier term",
+        "A deposed leader then keeps its followers from electing a leader (figure 2).";
+
+        KeepVoteOnReply, "keep-vote-on-reply", Election,
+        "Keep votedFor when a reply has a newer term",
+        "The server has not voted in that term, and a candidate may need its vote (figure 2).";
+
         DrawTimeoutOnce, "draw-timeout-once", Election,
         "Draw the election timeout only at the start",
         "Two servers with similar timeouts then split the vote again and again (§5.2).";
@@ -203,6 +211,15 @@ switches! {
         "Compare a candidate's log with commitIndex",
         "An entry is committed before the followers that have it know that (§5.4.1).";
 
+        VoteNeedsLongerLog, "vote-needs-longer-log", Persistence,
+        "Require both the later last term and the longer log",
+        "The lengths count only if the last terms are equal. Otherwise two servers may refuse \
+         each other forever (§5.4.1).";
+
+        IgnorePreVoteTerm, "ignore-pre-vote-term", Persistence,
+        "Ignore the newer term of a refused pre-vote",
+        "The only server whose log can win may be in an older term than its voters (thesis §9.6).";
+
         StoreTermLate, "store-term-late", Persistence,
         "Store a newer term only with the next vote or entry",
         "A server that restarts in an older term follows a leader that it has already rejected \
@@ -216,6 +233,27 @@ switches! {
         "Count the leader's entries before they are on disk",
         "A leader may send entries while it writes them, but its copy counts only afterwards \
          (thesis §10.2.1).";
+
+        KeepLogBelowSnapshot, "keep-log-below-snapshot", Snapshots,
+        "Keep the old entries that an installed snapshot covers",
+        "They may conflict with the snapshot. As a leader, the server would send them to a \
+         follower that lags (figure 13).";
+
+        MergeSnapshot, "merge-snapshot", Snapshots,
+        "Merge an installed snapshot with the entries of the own log",
+        "The entries that the snapshot replaces may never have been committed (figure 13).";
+
+        FailOnTruncation, "fail-on-truncation", KeyValue,
+        "Report a write as failed when its entry is truncated",
+        "Another server may still have the entry, and may commit it as a leader (figure 8).";
+
+        ReuseConfirmation, "reuse-confirmation", KeyValue,
+        "Confirm a read only once for each commitIndex",
+        "The leader may have been deposed since the previous read (thesis §6.4).";
+
+        ReadCommitsLog, "read-commits-log", KeyValue,
+        "Commit the whole log to serve a read",
+        "Only a majority commits an entry, whoever waits for it (§5.3).";
 
         ZeroIsMissing, "zero-is-missing", KeyValue,
         "Take the value 0 for a missing key",
@@ -278,7 +316,7 @@ impl Switch {
             Switch::CountUnwrittenEntries => Some(Switch::AsyncWrites),
             Switch::LongLease | Switch::ForgetLease => Some(Switch::Leases),
             Switch::SnapshotWithoutSessions => Some(Switch::Sessions),
-            Switch::SkipCheckQuorum => Some(Switch::PreVote),
+            Switch::SkipCheckQuorum | Switch::IgnorePreVoteTerm => Some(Switch::PreVote),
             _ => None,
         }
     }

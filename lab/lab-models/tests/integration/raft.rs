@@ -111,13 +111,18 @@ fn mistakes_in_timers_and_storage_violate_their_rules() {
 }
 
 #[test]
-fn the_attacks_find_mistakes_in_the_extensions() {
+fn the_attacks_find_the_subtler_mistakes() {
     // The seeds are the first that fail. `bench/raft-tester` lists them.
     for (switch, seed, rule) in [
         (Switch::CountUnwrittenEntries, 1, Rule::Durability),
         (Switch::LongLease, 1, Rule::Linearizability),
         (Switch::ForgetLease, 9, Rule::Linearizability),
         (Switch::SnapshotWithoutSessions, 8, Rule::Linearizability),
+        (Switch::ResetOnStaleAppend, 3, Rule::ElectionTimer),
+        (Switch::KeepVoteOnReply, 1, Rule::NewerTerm),
+        (Switch::IgnorePreVoteTerm, 1, Rule::Liveness),
+        (Switch::KeepLogBelowSnapshot, 69, Rule::StateMachineSafety),
+        (Switch::FailOnTruncation, 22, Rule::Linearizability),
     ] {
         let run = Case::new(switch.stage(), seed, &[]).run(&mut PaperRaft::new(&[switch]));
         assert_eq!(run.violated(), Some(rule), "{switch:?}");

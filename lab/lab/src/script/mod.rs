@@ -159,7 +159,10 @@ fn parse_step(line: &str, engine: Engine, machines: usize, length_us: u64) -> Re
         }
         let effect = match tenure_raft_tester::Action::parse(&text, machines)? {
             // A scene's steps have fixed times, and the paper's Raft has fixed members.
-            tenure_raft_tester::Action::Elect(_) | tenure_raft_tester::Action::Admin(..) => {
+            action
+                if action.is_administrative()
+                    || matches!(action, tenure_raft_tester::Action::Elect(_)) =>
+            {
                 return Err("only the scripts of tenure lab test have this verb".to_owned());
             }
             action => Effect::Tester(action),

@@ -4,6 +4,7 @@
 //! agree when a node has applied its whole log, so only those states are compared.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde_json::json;
@@ -11,7 +12,7 @@ use serde_json::json;
 use super::Transition;
 use crate::protocol::{Configuration, DEFINITE_ERRORS, NodeId, Response};
 use crate::rule::{Finding, Rule};
-use crate::script::Change;
+use crate::script::{Change, describe_voters};
 
 const NOT_SUPPORTED: u64 = 10;
 /// The `msg_id` of the first request. `init` has 1.
@@ -19,6 +20,8 @@ const FIRST_ID: usize = 2;
 
 #[derive(Default)]
 pub(crate) struct Membership {
+    /// The administrator's messages, in the order of their `msg_id`s.
+    calls: Vec<Call>,
     requests: Vec<Request>,
     /// The first report of the configuration after each index.
     reports: BTreeMap<u64, (NodeId, Arc<Configuration>)>,
@@ -30,6 +33,16 @@ pub(crate) struct Membership {
     pub(crate) unsupported: Vec<Change>,
 }
 
+/// A message of the administrator.
+struct Call {
+    kind: &'static str,
+    /// A phrase that follows the word "to".
+    purpose: String,
+    /// The positions of its requests: one for each node that it is about.
+    requests: Range<usize>,
+}
+
+/// The part of a call that is about one node.
 struct Request {
     change: Change,
     target: NodeId,
@@ -62,9 +75,36 @@ pub(crate) fn place_of(node: NodeId, configuration: &Configuration) -> Change {
 impl Membership {
     /// Begins a request, and returns the body of its message.
     pub(crate) fn request(&mut self, change: Change, target: NodeId) -> String {
-        let id = FIRST_ID + self.requests.len();
-        self.requests.push(Request { change, target, status: Status::Open, may_be_undone: false });
+        let id = self.begin_call(change.name(), change.describe(target), [(change, target)]);
         json!({ "type": change.name(), "node": target, "msg_id": id }).to_string()
+    }
+
+    /// Begins a request that leaves only `voters` of all `nodes`, and returns its message's body.
+    pub(crate) fn request_voters(
+        &mut self,
+        voters: &[NodeId],
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> String {
+        let change = |node| if voters.contains(&node) { Change::AddVoter } else { Change::Remove };
+        let changes = nodes.map(|node| (change(node), node));
+        let id = self.begin_call("set_voters", describe_voters(voters), changes);
+        json!({ "type": "set_voters", "nodes": voters, "msg_id": id }).to_string()
+    }
+
+    /// Records a call, and returns its `msg_id`.
+    fn begin_call(
+        &mut self,
+        kind: &'static str,
+        purpose: String,
+        changes: impl IntoIterator<Item = (Change, NodeId)>,
+    ) -> usize {
+        let first = self.requests.len();
+        for (change, target) in changes {
+            let status = Status::Open;
+            self.requests.push(Request { change, target, status, may_be_undone: false });
+        }
+        self.calls.push(Call { kind, purpose, requests: first..self.requests.len() });
+        FIRST_ID + self.calls.len() - 1
     }
 
     /// Whether the latest request has succeeded or has been refused.
@@ -74,8 +114,8 @@ impl Membership {
 
     /// Fails with the reason if `response` is not a possible response to a request.
     pub(crate) fn validate(&self, response: &Response) -> Result<(), String> {
-        let request = self.requests.get(response.in_reply_to.wrapping_sub(FIRST_ID));
-        let name = request.ok_or("that client sent no request with this msg_id")?.change.name();
+        let call = self.calls.get(response.in_reply_to.wrapping_sub(FIRST_ID));
+        let name = call.ok_or("that client sent no request with this msg_id")?.kind;
         let is_error = response.kind == "error" && response.code.is_some();
         if is_error || response.kind.strip_suffix("_ok") == Some(name) {
             return Ok(());
@@ -85,28 +125,33 @@ impl Membership {
 
     /// Records a valid response, and returns it in words, unless its request has had an outcome.
     pub(crate) fn on_response(&mut self, node: NodeId, response: &Response) -> Option<String> {
-        let Request { change, target, status, .. } =
-            &mut self.requests[response.in_reply_to - FIRST_ID];
-        if *status != Status::Open {
+        let call = &self.calls[response.in_reply_to - FIRST_ID];
+        let positions = call.requests.clone();
+        if self.requests[positions.start].status != Status::Open {
             return None;
         }
-        let text = format!("{node} responds to the request to {}", change.describe(*target));
+        let text = format!("{node} responds to the request to {}", call.purpose);
         let ("error", Some(code)) = (response.kind.as_str(), response.code) else {
-            // A step that ends in a crash reports no state, but may have appended two entries.
-            *status = Status::Done(self.last_index + 2);
-            let moved = (*change != Change::Transfer).then_some(*target);
-            for request in self.requests.iter_mut().filter(|it| it.status == Status::Open) {
-                request.may_be_undone |= Some(request.target) == moved;
-            }
+            positions.for_each(|position| self.on_success(position));
             return Some(format!("{text}: ok"));
         };
-        if DEFINITE_ERRORS.contains(&code) {
-            *status = Status::Closed;
+        if code == NOT_SUPPORTED && positions.len() == 1 {
+            self.unsupported.push(self.requests[positions.start].change);
         }
-        if code == NOT_SUPPORTED {
-            self.unsupported.push(*change);
+        if DEFINITE_ERRORS.contains(&code) {
+            self.requests[positions].iter_mut().for_each(|it| it.status = Status::Closed);
         }
         Some(format!("{text}: error {code}"))
+    }
+
+    fn on_success(&mut self, position: usize) {
+        let Request { change, target, status, .. } = &mut self.requests[position];
+        // A step that ends in a crash reports no state, but may have appended two entries.
+        *status = Status::Done(self.last_index + 2);
+        let moved = (*change != Change::Transfer).then_some(*target);
+        for request in self.requests.iter_mut().filter(|it| it.status == Status::Open) {
+            request.may_be_undone |= Some(request.target) == moved;
+        }
     }
 
     pub(crate) fn check(&mut self, change: &Transition<'_>) -> Option<Finding> {

@@ -75,6 +75,7 @@ impl Timers {
         }
         if before.term != after.term {
             timer.term_since_ms = at_ms;
+            findings.extend(check_vote_is_cleared(change, activity));
         }
         let may_postpone = |sender: NodeId| {
             self.leaders.get(&after.term) == Some(&sender)
@@ -181,6 +182,21 @@ impl Timer {
             format!("{} times out after {length_ms} ms, {count} times in a row", change.node);
         (count >= EQUAL_TIMEOUTS).then_some((Rule::RandomizedTimeout, cause))
     }
+}
+
+/// Checks that a node which a message has made a follower in a newer term has not kept the vote for
+/// itself. A vote for another node could be a new one.
+fn check_vote_is_cleared(change: &Transition<'_>, activity: &Activity) -> Option<Finding> {
+    let Transition { node, before, after, .. } = *change;
+    let sender = activity.sender?;
+    let is_kept = before.voted_for == Some(node) && after.voted_for == Some(node);
+    (is_kept && after.role == Role::Follower).then(|| {
+        let cause = format!(
+            "{node} adopts term {} from {sender}, but keeps the vote that it gave itself in term {}",
+            after.term, before.term
+        );
+        (Rule::NewerTerm, cause)
+    })
 }
 
 /// Whether `body` has `term`, at any depth, in a field whose name ends with that word.

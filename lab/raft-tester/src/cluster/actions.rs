@@ -64,6 +64,13 @@ impl Cluster<'_> {
                 self.record_event(Some(node), EventKind::Repair, text);
                 self.deliver(node, ADMINISTRATOR, &body)?;
             }
+            Action::SetVoters(..) if !self.capabilities.set_voters => {}
+            Action::SetVoters(node, voters) => {
+                let nodes = self.nodes();
+                let body = self.checkers.membership.request_voters(&voters, nodes);
+                self.record_event(Some(node), EventKind::Repair, text);
+                self.deliver(node, ADMINISTRATOR, &body)?;
+            }
         }
         Ok(())
     }

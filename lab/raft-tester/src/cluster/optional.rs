@@ -5,7 +5,7 @@ use super::recovery::{DEADLINE_TIMEOUTS, PROBE_KEY};
 use crate::checkers::place_of;
 use crate::protocol::NodeId;
 use crate::rule::{Rule, Violation};
-use crate::script::{Action, Change, LinkFault, Operation, names};
+use crate::script::{Action, Change, LinkFault, Operation, describe_voters, names};
 
 impl Cluster<'_> {
     /// Requires a write to succeed before the network heals, if a majority is fully connected.
@@ -76,7 +76,17 @@ impl Cluster<'_> {
                 return Err(self.stalled(&format!("no request to {request} has an effect")));
             }
         }
-        Ok(())
+        if self.capabilities.set_voters { self.await_new_voters(target) } else { Ok(()) }
+    }
+
+    /// Requires that all nodes but `outsider` become the voters.
+    fn await_new_voters(&mut self, outsider: NodeId) -> Result<(), Violation> {
+        let voters: Vec<NodeId> = self.nodes().filter(|node| *node != outsider).collect();
+        let is_done = |it: &Self| it.is_settled() && it.members().eq(voters.iter().copied());
+        if self.repeat_at_leader(|leader| Action::SetVoters(leader, voters.clone()), is_done)? {
+            return Ok(());
+        }
+        Err(self.stalled(&format!("no request to {} has an effect", describe_voters(&voters))))
     }
 
     /// Whether a leader has applied its whole log, and is in no joint configuration.

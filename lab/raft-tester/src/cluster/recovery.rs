@@ -69,7 +69,7 @@ impl Cluster<'_> {
     }
 
     /// Returns the number of nodes that can both elect and commit.
-    pub(super) fn quorum_size(&self) -> usize {
+    pub(crate) fn quorum_size(&self) -> usize {
         let size = |quorum| self.capabilities.quorum_size(quorum, self.plan.nodes);
         size(Quorum::Election).max(size(Quorum::Commit))
     }

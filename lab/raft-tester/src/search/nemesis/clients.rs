@@ -91,6 +91,15 @@ impl Nemesis<'_, '_> {
         self.read_behind_successor(leader)
     }
 
+    /// Reads at a leader before and after it is deposed, with no commit between. The confirmation
+    /// of the first read must not count for the second (thesis §6.4).
+    pub(super) fn repeat_read(&mut self) -> Result<(), Violation> {
+        let leader = self.settle()?;
+        self.complete(leader, Operation::Read, 'a')?;
+        self.cut(Links::Around(vec![leader]))?;
+        self.read_behind_successor(leader)
+    }
+
     /// Writes at the successor of `leader`, and reads at all nodes at the moment of the response.
     pub(super) fn read_behind_successor(&mut self, leader: NodeId) -> Result<(), Violation> {
         let is_hurried = self.random.one_in(2);

@@ -12,6 +12,11 @@ impl Nemesis<'_, '_> {
         self.await_leader()?;
         let node = if self.random.one_in(8) { self.any_node() } else { self.leader() };
         let target = self.any_node();
+        if self.cluster.capabilities.set_voters && self.random.one_in(4) {
+            let nodes = self.cluster.nodes();
+            let voters = nodes.filter(|it| *it == target || self.random.one_in(2)).collect();
+            return self.cluster.apply(Action::SetVoters(node, voters));
+        }
         let changes: &[Change] = match place_of(target, self.cluster.configuration()) {
             Change::AddVoter => &[Change::Remove, Change::AddLearner, Change::Transfer],
             Change::AddLearner => &[Change::AddVoter, Change::AddVoter, Change::Remove],
@@ -75,6 +80,53 @@ impl Nemesis<'_, '_> {
         let size = 1 + self.random.below(2) as usize;
         self.resize(size)?;
         self.read_after_power_failure()
+    }
+
+    /// Asks a leader that is about to be deposed to shrink a group of five to three, of which it
+    /// still reaches two. Only the old half of the joint configuration can tell it (paper §6).
+    pub(super) fn shrink_behind_successor(&mut self) -> Result<(), Violation> {
+        let Some((leader, [ally, successor, first, second])) = self.prepare_five(5)? else {
+            return Ok(());
+        };
+        self.cut(Links::Around(vec![leader, ally]))?;
+        self.cluster.apply(Action::SetVoters(leader, vec![leader, ally, first]))?;
+        // All three forget the leader at once, and only one of them can win.
+        self.cut(Links::Between(first, second))?;
+        [first, second, successor].into_iter().try_for_each(|node| self.time_out(node))?;
+        self.await_successor(leader, false)?;
+        self.complete(successor, Operation::Write, 'a')?;
+        self.complete(leader, Operation::Read, 'a')
+    }
+
+    /// Replaces all followers at once, while the old voters and the new ones cannot reach each
+    /// other. Without a joint configuration, each side has a quorum (paper figure 10).
+    pub(super) fn split_by_configuration(&mut self) -> Result<(), Violation> {
+        let Some((leader, _)) = self.prepare_five(3)? else { return Ok(()) };
+        let old_voters = self.voters();
+        let is_new = |node: &NodeId| *node == leader || !old_voters.contains(node);
+        let new_voters: Vec<NodeId> = self.cluster.nodes().filter(is_new).collect();
+        self.cut(Links::Around(new_voters.clone()))?;
+        self.complete_voters(leader, new_voters)?;
+        self.complete(leader, Operation::Write, 'a')?;
+        self.read_behind_successor(leader)
+    }
+
+    /// Makes `size` of five nodes the voters, and returns the leader and the other nodes. Returns
+    /// `None` for other clusters, and for a program that cannot replace its voters.
+    fn prepare_five(&mut self, size: usize) -> Result<Option<(NodeId, [NodeId; 4])>, Violation> {
+        if !self.cluster.capabilities.set_voters || self.cluster.states.len() != 5 {
+            return Ok(None);
+        }
+        let leader = self.settle()?;
+        let others: Vec<NodeId> = self.cluster.nodes().filter(|node| *node != leader).collect();
+        self.complete_voters(leader, [&[leader], &others[..size - 1]].concat())?;
+        self.sleep(self.timeout_ms)?;
+        Ok(others.try_into().ok().map(|others| (leader, others)))
+    }
+
+    fn complete_voters(&mut self, node: NodeId, voters: Vec<NodeId>) -> Result<(), Violation> {
+        self.cluster.apply(Action::SetVoters(node, voters))?;
+        self.wait_for(1, |it| it.checkers.membership.has_outcome())
     }
 
     /// Adds or removes voters until there are `size`, if possible. Returns the leader.

@@ -5,6 +5,7 @@
 //! its own mix of attacks (A. Groce et al., *Swarm testing*, ISSTA 2012).
 
 mod clients;
+mod divergence;
 mod membership;
 mod timers;
 
@@ -62,6 +63,21 @@ const KINDS: &[(Kind, Stage, u64)] = &[
     (|it| it.restart_small_group(), Stage::Membership, 3),
 ];
 
+/// The attacks that begin with a healthy cluster and take many steps, each with its first stage.
+/// A case ends with one of them.
+const FINAL_KINDS: &[(Kind, Stage)] = &[
+    (|it| it.send_stale_heartbeats(), Stage::Election),
+    (|it| it.strand_longer_log(), Stage::Persistence),
+    (|it| it.strand_newer_term(), Stage::Persistence),
+    (|it| it.lead_after_snapshot(), Stage::Snapshots),
+    (|it| it.resurrect_entry(), Stage::KeyValue),
+    (|it| it.repeat_read(), Stage::KeyValue),
+];
+
+/// The final attacks of the stage `membership`.
+const FINAL_CHANGES: &[Kind] =
+    &[|it| it.shrink_behind_successor(), |it| it.split_by_configuration()];
+
 /// Draws the attacks of a case.
 pub(super) fn draw(stage: Stage, random: &mut Random) -> Vec<Attack> {
     let mut mix = vec![REPAIR, REQUESTS];
@@ -75,7 +91,21 @@ pub(super) fn draw(stage: Stage, random: &mut Random) -> Vec<Attack> {
     if stage == Stage::Availability {
         kinds.push(CUT_AROUND_MAJORITY);
     }
-    kinds.into_iter().map(|kind| Attack { kind, seed: random.below(u64::MAX) }).collect()
+    let mut attacks: Vec<Attack> =
+        kinds.into_iter().map(|kind| Attack { kind, seed: random.below(u64::MAX) }).collect();
+    if let Some(kind) = random.pick(&final_kinds(stage)) {
+        attacks.push(Attack { kind, seed: random.below(u64::MAX) });
+    }
+    attacks
+}
+
+fn final_kinds(stage: Stage) -> Vec<Kind> {
+    match stage {
+        // Its last cuts must stay.
+        Stage::Availability => Vec::new(),
+        Stage::Membership => FINAL_CHANGES.to_vec(),
+        _ => FINAL_KINDS.iter().filter(|it| stage.includes(it.1)).map(|it| it.0).collect(),
+    }
 }
 
 impl Attack {

@@ -41,6 +41,16 @@ impl Nemesis<'_, '_> {
         Ok(())
     }
 
+    /// Lets a follower hear from nobody but a deposed leader, which does not hear its replies.
+    pub(super) fn send_stale_heartbeats(&mut self) -> Result<(), Violation> {
+        let leader = self.settle()?;
+        let Some(follower) = self.leave_behind(leader, 1)? else { return Ok(()) };
+        self.cut(Links::To(follower))?;
+        self.cluster.apply(Action::Heal(Links::One((leader, follower))))?;
+        self.cluster.apply(Action::Resume(leader))?;
+        self.sleep(4 * self.timeout_ms)
+    }
+
     /// Connects `node` only to a follower, whose replies are its only source of the current term.
     fn reply_with_newer_term(&mut self, node: NodeId) -> Result<(), Violation> {
         // A candidate catches up by one term with each request.
