@@ -51,6 +51,7 @@ mod paper_snapshots;
 mod paxos_accepted;
 mod paxos_commit;
 mod paxos_duel;
+mod quorum_split;
 mod quorums;
 mod raft_one_dies;
 mod raft_remembers;
@@ -150,7 +151,13 @@ const CHAPTERS: &[Chapter] = &[
     Chapter {
         title: "Membership changes and log compaction",
         about: "The server's code; Raft paper §6, §7",
-        scenes: &[new_members::SCENE, joint_split::SCENE, read_replicas::SCENE, snapshot::SCENE],
+        scenes: &[
+            new_members::SCENE,
+            joint_split::SCENE,
+            quorum_split::SCENE,
+            read_replicas::SCENE,
+            snapshot::SCENE,
+        ],
     },
     Chapter {
         title: "Clients",

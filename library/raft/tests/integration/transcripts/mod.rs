@@ -80,6 +80,10 @@ transcripts! {
     a_hole_that_was_compacted_meanwhile_is_not_filled
     a_hole_ends_where_the_stream_has_come_to
     a_joint_configuration_needs_both_halves
+    a_small_commit_quorum_does_not_split_a_change
+    a_deposed_leader_that_shrinks_the_group_confirms_no_read
+    a_read_commits_nothing
+    a_snapshot_replaces_conflicting_entries_for_good
     a_lagging_follower_is_sent_a_snapshot
     a_leader_of_a_lower_term_is_answered_with_the_higher
     a_leader_that_can_only_send_steps_down
