@@ -1,15 +1,18 @@
 """The tester must find the known bugs of real libraries, and raise no other alarm.
 
-README.md has the results, which hold for the fixed seeds of these cases. Needs Go and Rust.
+README.md has the results, which hold for the fixed seeds of these cases. Needs Go, Rust, and Java
+with Maven.
 """
 
+import functools
 import re
+import shutil
 import sys
 
 import pytest
 
 from tests.harness import programs
-from tests.harness.processes import run
+from tests.harness.processes import ROOT, output, run
 
 from .tester import HERE, MAX_FAULTS, OPTIONAL_STAGES, REQUIRED_STAGES
 
@@ -37,6 +40,33 @@ def etcd_raft(*flags):
 
 def rust_library(name):
     return [programs.cargo("tests/raft-tester/rust", "tenure-raft-adapters"), name]
+
+
+@functools.cache
+def microraft():
+    jars = programs.class_path("microraft", "tests/raft-tester/microraft/pom.xml")
+    sources = sorted((HERE / "microraft").glob("*.java"))
+
+    def install(directory):
+        run("javac", "-d", directory, "-cp", jars, *sources)
+
+    version = "-".join(programs.digest(it)[:4] for it in sources)
+    classes = programs.installed(f"microraft-{version}", install)
+    options = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+    return ["java", *options, "-cp", f"{classes}:{jars}", "Main"]
+
+
+@pytest.fixture(scope="module")
+def planted_raft(module_sandbox):
+    """The adapter of tenure-raft, built with a copy of the library that has the planted faults."""
+    tree = output(ROOT / "tests/planted/run", "--copy").strip()
+    package = shutil.copytree(HERE / "rust", module_sandbox.path / "adapter")
+    manifest = (package / "Cargo.toml").read_text().replace('workspace = "../../../tools"', "")
+    (package / "Cargo.toml").write_text(manifest.replace("../../..", tree))
+    shutil.copy(ROOT / "tools/Cargo.lock", package)
+    target = programs.TARGET / "planted"
+    run("cargo", "build", "--release", f"--target-dir={target}", cwd=package)
+    return [target / "release/tenure-raft-adapters", "tenure-raft"]
 
 
 def bug(stage, rule, cause, ignore=None):
@@ -123,6 +153,12 @@ def test_etcd_raft_passes_with_both_remedies(tester, stage):
     tester.assert_passes(node, stage, seeds=100)
 
 
+def test_etcd_raft_passes_with_joint_consensus(tester):
+    """etcd's library can replace all of its voters in one request."""
+    flags = ["-pre-vote", "-check-quorum", "-step-down-on-removal", "-sync-always", "-joint"]
+    tester.assert_passes(etcd_raft(*flags), "membership", seeds=100)
+
+
 @pytest.mark.parametrize("remedy", ["sync-always", "step-down-on-removal"])
 def test_etcd_raft_stale_reads_are_found(tester, remedy):
     """Each remedy avoids one of the two stale reads of etcd's library, and the other is found."""
@@ -143,6 +179,33 @@ def test_etcd_raft_stale_reads_are_found(tester, remedy):
 def test_raft_io_membership_bugs_are_found(tester, options, rule, cause):
     """raft-io drops its learners at an election, and forks its log after two removals."""
     assert_violates(tester.first_violation(rust_library("raft-io"), *options), rule, cause)
+
+
+@pytest.mark.parametrize("stage", REQUIRED_STAGES)
+def test_microraft_passes(tester, stage):
+    """MicroRaft passes the required stages."""
+    tester.assert_passes(microraft(), stage, "--from=2", seeds=30)
+
+
+def test_microraft_split_is_found(tester):
+    """MicroRaft commits with two of four voters, and changes one voter in one step."""
+    # A removed node terminates, and cannot be added again.
+    violation = tester.first_violation(microraft(), "--stage=membership", "--ignore=liveness")
+    assert_violates(violation, "Leader Completeness", "without entry")
+
+
+@pytest.mark.parametrize(
+    "fault, rule",
+    [
+        ("one-voter-changes-directly", "Leader Completeness"),
+        ("no-joint-configuration", "Leader Completeness"),
+        ("joint-reads-by-half", "Linearizability"),
+    ],
+)
+def test_faults_of_joint_consensus_are_found(tester, planted_raft, fault, rule):
+    """The default seeds find the faults that only a program with joint consensus can have."""
+    node = ["env", f"TENURE_PLANTED={fault}", *planted_raft]
+    assert_violates(tester.first_violation(node, "--stage=membership"), rule, "")
 
 
 @pytest.mark.parametrize("stage", REQUIRED_STAGES + OPTIONAL_STAGES)

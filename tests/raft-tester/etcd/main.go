@@ -19,6 +19,7 @@ var (
 	preVote     = flag.Bool("pre-vote", false, "set Config.PreVote")
 	checkQuorum = flag.Bool("check-quorum", false, "set Config.CheckQuorum")
 	stepDown    = flag.Bool("step-down-on-removal", false, "set Config.StepDownOnRemoval")
+	joint       = flag.Bool("joint", false, "replace all voters by joint consensus, on request")
 	syncAlways  = flag.Bool("sync-always", false, "sync each write, even without Ready.MustSync")
 
 	stdout = bufio.NewWriterSize(os.Stdout, 1<<16)
@@ -72,8 +73,9 @@ type state struct {
 }
 
 type configuration struct {
-	Voters   []string `json:"voters,omitempty"`
-	Learners []string `json:"learners,omitempty"`
+	Voters    []string `json:"voters,omitempty"`
+	OldVoters []string `json:"old_voters,omitempty"`
+	Learners  []string `json:"learners,omitempty"`
 }
 
 type entry struct {

@@ -19,7 +19,7 @@ var changeTypes = map[string]pb.ConfChangeType{
 func (n *node) administer(r request) {
 	id := idOf(r.Node)
 	isLastVoter := slices.Equal(n.members.GetVoters(), []uint64{id})
-	if !n.isLeader() || isLastVoter {
+	if !n.isLeader() || isLastVoter || n.isJoint() {
 		n.reply(r, object{"type": "error", "code": 11})
 		return
 	}
@@ -46,6 +46,58 @@ func (n *node) applyChange(entry *pb.Entry) {
 	}
 }
 
+// setVoters starts a joint change, which the library completes by itself.
+func (n *node) setVoters(r request) {
+	change := &pb.ConfChangeV2{Transition: pb.ConfChangeTransitionJointImplicit.Enum()}
+	change.Context = must(json.Marshal(r))
+	add := func(kind pb.ConfChangeType, id uint64) {
+		change.Changes = append(change.Changes, &pb.ConfChangeSingle{Type: kind.Enum(), NodeId: &id})
+	}
+	for _, id := range slices.Concat(n.members.GetVoters(), n.members.GetLearners()) {
+		if !slices.Contains(r.Nodes, nameOf(id)) {
+			add(pb.ConfChangeRemoveNode, id)
+		}
+	}
+	for _, name := range r.Nodes {
+		add(pb.ConfChangeAddNode, idOf(name))
+	}
+	if !n.isLeader() || n.isJoint() || n.raft.ProposeConfChange(change) != nil {
+		n.reply(r, object{"type": "error", "code": 11})
+		return
+	}
+	n.pending[r.id()] = r
+}
+
+// applyJointChange enters a joint configuration, or leaves it and responds to its request.
+func (n *node) applyJointChange(entry *pb.Entry) {
+	change := jointChangeOf(entry)
+	n.members = n.raft.ApplyConfChange(change)
+	n.changedIndex = entry.GetIndex()
+	if n.isJoint() {
+		check(json.Unmarshal(change.GetContext(), &n.jointRequest))
+	} else if _, isPending := n.pending[n.jointRequest.id()]; isPending {
+		n.reply(n.jointRequest, object{"type": "set_voters_ok"})
+	}
+}
+
+func (n *node) isJoint() bool {
+	return len(n.members.GetVotersOutgoing()) > 0
+}
+
+func (n *node) configuration() configuration {
+	return configuration{
+		Voters:    namesOf(n.members.GetVoters()),
+		OldVoters: namesOf(n.members.GetVotersOutgoing()),
+		Learners:  namesOf(n.members.GetLearners()),
+	}
+}
+
+func jointChangeOf(entry *pb.Entry) *pb.ConfChangeV2 {
+	change := &pb.ConfChangeV2{}
+	check(proto.Unmarshal(entry.GetData(), change))
+	return change
+}
+
 func changeOf(entry *pb.Entry) *pb.ConfChange {
 	change := &pb.ConfChange{}
 	check(proto.Unmarshal(entry.GetData(), change))
@@ -56,6 +108,9 @@ func changeOf(entry *pb.Entry) *pb.ConfChange {
 func commandOf(entry *pb.Entry) []byte {
 	if entry.GetType() == pb.EntryConfChange {
 		return changeOf(entry).GetContext()
+	}
+	if entry.GetType() == pb.EntryConfChangeV2 {
+		return jointChangeOf(entry).GetContext()
 	}
 	return entry.GetData()
 }

@@ -41,6 +41,8 @@ type node struct {
 	applied         uint64
 	snapshotEntries uint64
 	lastTickMs      int64
+	// The request that has led to the latest joint configuration.
+	jointRequest request
 	// The index of the latest applied membership change.
 	changedIndex uint64
 	// The requests to this node that have no response yet, by ID.
@@ -107,6 +109,7 @@ func (n *node) step(in input) {
 	case "tick":
 	case "init":
 		body := object{"type": "init_ok", "lockstep": 1, "election_timeout": electionTimeoutMs}
+		body["set_voters"] = *joint
 		n.reply(request, body)
 	case "read":
 		n.pending[request.id()] = request
@@ -118,6 +121,8 @@ func (n *node) step(in input) {
 		}
 	case "add_voter", "add_learner", "remove", "transfer":
 		n.administer(request)
+	case "set_voters":
+		n.setVoters(request)
 	default:
 		err := n.raft.Step(in.Body.Raft)
 		if !errors.Is(err, raft.ErrProposalDropped) && !errors.Is(err, raft.ErrStepPeerNotFound) {
@@ -205,6 +210,10 @@ func (n *node) apply(entry *pb.Entry) {
 		n.applyChange(entry)
 		return
 	}
+	if entry.GetType() == pb.EntryConfChangeV2 {
+		n.applyJointChange(entry)
+		return
+	}
 	if len(entry.GetData()) == 0 {
 		return
 	}
@@ -262,7 +271,7 @@ func (n *node) state() state {
 		StateMachine:  maps.Clone(n.store.Values),
 		SnapshotIndex: n.snapshotIndex(),
 		SnapshotTerm:  must(n.storage.Term(n.snapshotIndex())),
-		Configuration: configuration{namesOf(n.members.GetVoters()), namesOf(n.members.GetLearners())},
+		Configuration: n.configuration(),
 		Log:           []entry{},
 		LogFrom:       must(n.storage.LastIndex()) + 1,
 	}

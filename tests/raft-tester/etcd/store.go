@@ -7,14 +7,15 @@ import (
 
 // A request is a client's or the administrator's request. It is also the content of its entry.
 type request struct {
-	Type   string `json:"type"`
-	Key    string `json:"key"`
-	Value  int64  `json:"value,omitempty"`
-	From   int64  `json:"from,omitempty"`
-	To     int64  `json:"to,omitempty"`
-	Node   string `json:"node,omitempty"`
-	Client string `json:"client"`
-	MsgID  int    `json:"msg_id"`
+	Type   string   `json:"type"`
+	Key    string   `json:"key"`
+	Value  int64    `json:"value,omitempty"`
+	From   int64    `json:"from,omitempty"`
+	To     int64    `json:"to,omitempty"`
+	Node   string   `json:"node,omitempty"`
+	Nodes  []string `json:"nodes,omitempty"`
+	Client string   `json:"client"`
+	MsgID  int      `json:"msg_id"`
 }
 
 func (r request) id() string {

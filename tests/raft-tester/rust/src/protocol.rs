@@ -11,6 +11,10 @@ pub const ELECTION_TIMEOUT_MS: u64 = 300;
 
 /// A node of a library, from one `init` to the next.
 pub trait Adapter {
+    /// Returns the optional fields of `init_ok`.
+    fn capabilities() -> Value {
+        json!({})
+    }
     fn start(init: Init, io: &mut Io) -> Self;
     fn on_tick(&mut self, io: &mut Io);
     fn on_message(&mut self, message: &Value, io: &mut Io);
@@ -56,6 +60,7 @@ pub enum Operation {
     AddLearner { node: String },
     Remove { node: String },
     Transfer { node: String },
+    SetVoters { nodes: Vec<String> },
 }
 
 /// The time and the output of a step.
@@ -119,8 +124,10 @@ pub fn serve<A: Adapter>() -> io::Result<()> {
         let node = node.as_mut().expect("the first input is init");
         match body["type"].as_str() {
             Some("init") => {
-                let timeout = ELECTION_TIMEOUT_MS;
-                let body = json!({ "type": "init_ok", "lockstep": 1, "election_timeout": timeout });
+                let mut body = A::capabilities();
+                body["type"] = json!("init_ok");
+                body["lockstep"] = json!(1);
+                body["election_timeout"] = json!(ELECTION_TIMEOUT_MS);
                 io.write(&src, &body);
             }
             Some("tick") => node.on_tick(io),

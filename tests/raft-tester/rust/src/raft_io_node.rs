@@ -117,6 +117,7 @@ impl Adapter for Server {
             Operation::Remove { node } => Event::RemoveServer(id_of(node)),
             Operation::AddVoter { node } => Event::AddServer(id_of(node)),
             Operation::AddLearner { node } => Event::AddLearner(id_of(node)),
+            Operation::SetVoters { .. } => unreachable!("it is not declared in init_ok"),
             Operation::Transfer { node } => Event::TransferLeadership(id_of(node)),
         };
         let index = self.node.log().last_index() + 1;

@@ -1,7 +1,8 @@
 //! `tenure-raft`, through its public API.
 //!
 //! Writes are synced in the background, and snapshots travel in small chunks. The seed of each
-//! start selects the disk's latency, and whether the node uses early commit.
+//! start selects the disk's latency, and whether the node uses early commit. Four voters commit
+//! with two copies.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenure_raft::{
     Configuration, Effect, Entry, EntryId, Envelope, Index, Learner, Node, NodeId, Options,
-    Payload, ReadId, Restored, RoleKind, Snapshot, SnapshotChunk, Time, Voters, Write,
+    Payload, Quorums, ReadId, Restored, RoleKind, Snapshot, SnapshotChunk, Time, Voters, Write,
 };
 
 use crate::protocol::{self, Adapter, ELECTION_TIMEOUT_MS, Init, Io, Operation, Request, decode};
@@ -43,13 +44,16 @@ pub struct Server {
 }
 
 impl Adapter for Server {
+    fn capabilities() -> Value {
+        json!({ "set_voters": true, "quorums": { "4": { "election": 3, "commit": 2 } } })
+    }
+
     fn start(init: Init, io: &mut Io) -> Server {
         let checkpoint: Option<Checkpoint> = decode(&init.stored["checkpoint"]);
         let checkpoint = checkpoint.unwrap_or_else(|| {
             let mut disk = Restored::default();
             if init.voters.contains(&init.node_id) {
-                let voters = init.voters.iter().map(|name| id_of(name));
-                disk = Restored::bootstrap(Configuration::from_voters(voters));
+                disk = Restored::bootstrap(configuration_of(&init.voters));
             }
             Checkpoint { snapshot: disk.snapshot, data: String::new() }
         });
@@ -107,7 +111,13 @@ impl Adapter for Server {
             }
             Operation::AddVoter { node }
             | Operation::AddLearner { node }
-            | Operation::Remove { node } => self.change_membership(id_of(node), request, io),
+            | Operation::Remove { node } => {
+                let target = self.configuration_after(id_of(node), &request.operation);
+                self.change_membership(&target, request, io);
+            }
+            Operation::SetVoters { nodes } => {
+                self.change_membership(&configuration_of(nodes), request, io);
+            }
         }
     }
 
@@ -167,17 +177,22 @@ impl Adapter for Server {
 }
 
 impl Server {
-    fn change_membership(&mut self, id: NodeId, request: Request, io: &mut Io) {
+    fn configuration_after(&self, id: NodeId, operation: &Operation) -> Configuration {
         let mut target = self.node.configuration().clone();
         target.voters = target.voters.without_voter(id);
         target.learners.remove(&id);
-        match request.operation {
+        match operation {
             Operation::AddVoter { .. } => target.voters = target.voters.with_voter(id, 1),
             Operation::AddLearner { .. } => drop(target.learners.insert(id, Learner::Waits)),
             _ => {}
         }
+        target.voters = with_declared_quorums(target.voters);
+        target
+    }
+
+    fn change_membership(&mut self, target: &Configuration, request: Request, io: &mut Io) {
         // Without `force`, the library would refuse the changes that are hardest to get right.
-        match self.node.change_membership(now(io), &target, true) {
+        match self.node.change_membership(now(io), target, true) {
             Ok(entry) => self.changes.push((entry, request)),
             Err(error) => io.refuse(&request, error),
         }
@@ -289,6 +304,17 @@ impl Server {
         values["checkpoint"] = json!(self.checkpoint);
         io.store(&values, true);
     }
+}
+
+fn configuration_of(voters: &[String]) -> Configuration {
+    let mut configuration = Configuration::from_voters(voters.iter().map(|name| id_of(name)));
+    configuration.voters = with_declared_quorums(configuration.voters);
+    configuration
+}
+
+fn with_declared_quorums(voters: Voters) -> Voters {
+    let quorums = (voters.len() == 4).then_some(Quorums { election_votes: 3, commit_votes: 2 });
+    voters.with_quorums(quorums)
 }
 
 fn options() -> Options {
