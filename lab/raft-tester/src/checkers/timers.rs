@@ -75,7 +75,10 @@ impl Timers {
         }
         if before.term != after.term {
             timer.term_since_ms = at_ms;
-            findings.extend(check_vote_is_cleared(change, activity));
+            // A node whose timer is overdue may campaign, and then handle the message in one step.
+            if !timer.is_distorted && !activity.sends_request {
+                findings.extend(check_vote_is_cleared(change, activity));
+            }
         }
         let may_postpone = |sender: NodeId| {
             self.leaders.get(&after.term) == Some(&sender)
