@@ -296,6 +296,9 @@ impl Action {
             ["cas", name, word] => Action::Request(node(name)?, Operation::Cas, key(word)?),
             ["retry", name, word] => Action::Retry(node(name)?, key(word)?),
             ["set_voters", name, ref voters @ ..] if !voters.is_empty() => {
+                if (1..voters.len()).any(|at| voters[..at].contains(&voters[at])) {
+                    return Err("a voter is named twice".to_owned());
+                }
                 let voters = voters.iter().map(|name| node(name)).collect::<Result<_, _>>()?;
                 Action::SetVoters(node(name)?, voters)
             }

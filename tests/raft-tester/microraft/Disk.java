@@ -37,7 +37,8 @@ final class Disk implements RaftStore {
         }
         SnapshotChunk chunk = read(stored, "snapshot");
         SnapshotEntry snapshot = chunk == null ? null : factory.createSnapshotEntryBuilder()
-                .setIndex(chunk.getIndex()).setTerm(chunk.getTerm()).setSnapshotChunks(List.of(chunk))
+                .setIndex(chunk.getIndex()).setTerm(chunk.getTerm())
+                .setSnapshotChunks(List.of(chunk))
                 .setGroupMembersView(chunk.getGroupMembersView()).build();
         var entries = indexes.tailSet(chunk == null ? 0 : chunk.getIndex(), false).stream()
                 .map(index -> Disk.<LogEntry>read(stored, index.toString())).toList();

@@ -53,7 +53,7 @@ final class Io implements Transport {
 
     @Override
     public void send(RaftEndpoint target, RaftMessage message) {
-        var type = message.getClass().getSimpleName().replace("Default", "").replace("OrBuilder", "");
+        var type = message.getClass().getSimpleName().replaceAll("Default|OrBuilder", "");
         var body = object("type", type, "term", message.getTerm(), "raft", encode(message));
         write((String) target.getId(), body);
     }

@@ -50,7 +50,9 @@ final class Node {
         var restored = disk.restore(init.getAsJsonObject("stored"));
         if (restored == null) {
             var voters = new ArrayList<RaftEndpoint>();
-            init.getAsJsonArray("voters").forEach(it -> voters.add(new Io.Endpoint(it.getAsString())));
+            for (var voter : init.getAsJsonArray("voters")) {
+                voters.add(new Io.Endpoint(voter.getAsString()));
+            }
             builder.setLocalEndpoint(new Io.Endpoint(name)).setInitialGroupMembers(voters);
         } else {
             builder.setRestoredState(restored);
@@ -137,7 +139,8 @@ final class Node {
                 "voted_for", vote == null ? null : vote.getId(),
                 "commit_index", state.commitIndex(), "last_applied", state.lastApplied(),
                 "state_machine", store.values, "log", entries, "match_index", matches,
-                "snapshot_index", log.snapshotIndex(), "snapshot_term", log.snapshotEntry().getTerm(),
+                "snapshot_index", log.snapshotIndex(),
+                "snapshot_term", log.snapshotEntry().getTerm(),
                 "configuration", Io.object("voters", voters, "learners", learners));
     }
 

@@ -75,8 +75,8 @@ impl Timers {
         }
         if before.term != after.term {
             timer.term_since_ms = at_ms;
-            // A node whose timer is overdue may campaign, and then handle the message in one step.
-            if !timer.is_distorted && !activity.sends_request {
+            // After a pause, a node may catch up on several elections in one step.
+            if !timer.is_distorted {
                 findings.extend(check_vote_is_cleared(change, activity));
             }
         }
@@ -193,9 +193,11 @@ fn check_vote_is_cleared(change: &Transition<'_>, activity: &Activity) -> Option
     let Transition { node, before, after, .. } = *change;
     let sender = activity.sender?;
     let is_kept = before.voted_for == Some(node) && after.voted_for == Some(node);
-    (is_kept && after.role == Role::Follower).then(|| {
+    // A node that looks at its timer before each input may have campaigned in this very step.
+    let may_be_new = before.role != Role::Leader && after.term == before.term + 1;
+    (is_kept && !may_be_new && after.role == Role::Follower).then(|| {
         let cause = format!(
-            "{node} adopts term {} from {sender}, but keeps the vote that it gave itself in term {}",
+            "{node} adopts term {} from {sender}, but keeps its own vote of term {}",
             after.term, before.term
         );
         (Rule::NewerTerm, cause)

@@ -152,10 +152,13 @@ impl Cluster<'_> {
             && states().all(|state| state.match_index.is_empty());
         let lacks_machines = states().all(|state| state.state_machine.is_none());
         let unsupported = &self.checkers.membership.unsupported;
+        let sets_voters = |step: &Step| matches!(step.action, Action::SetVoters(..));
+        let skips_steps = !self.capabilities.set_voters && self.trace.steps.iter().any(sets_voters);
         let exemptions = [
             ("declares ordered_links", self.capabilities.ordered_links),
             ("declares steady_clock", self.capabilities.steady_clock),
             ("did not follow a step “elect”", self.has_failed_election),
+            ("did not get a step “set_voters”, which it does not declare", skips_steps),
             ("has no learners", unsupported.contains(&Change::AddLearner)),
             ("has no transfers", unsupported.contains(&Change::Transfer)),
             ("reports no state", !self.has_states()),

@@ -76,12 +76,14 @@ impl Cluster<'_> {
                 return Err(self.stalled(&format!("no request to {request} has an effect")));
             }
         }
-        if self.capabilities.set_voters { self.await_new_voters(target) } else { Ok(()) }
+        if self.capabilities.set_voters { self.await_new_voters() } else { Ok(()) }
     }
 
-    /// Requires that all nodes but `outsider` become the voters.
-    fn await_new_voters(&mut self, outsider: NodeId) -> Result<(), Violation> {
-        let voters: Vec<NodeId> = self.nodes().filter(|node| *node != outsider).collect();
+    /// Requires that all nodes but one follower become the voters. A leader need not be able to
+    /// remove itself.
+    fn await_new_voters(&mut self) -> Result<(), Violation> {
+        let outsider = self.members().find(|node| Some(*node) != self.leader());
+        let voters: Vec<NodeId> = self.nodes().filter(|node| Some(*node) != outsider).collect();
         let is_done = |it: &Self| it.is_settled() && it.members().eq(voters.iter().copied());
         if self.repeat_at_leader(|leader| Action::SetVoters(leader, voters.clone()), is_done)? {
             return Ok(());

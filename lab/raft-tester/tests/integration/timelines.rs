@@ -132,27 +132,22 @@ fn learners_must_be_implemented_or_declared_unsupported() {
 
 #[test]
 fn a_node_may_campaign_and_follow_the_winner_in_one_step() {
-    for (campaigns, expected) in [(true, None), (false, Some(Rule::NewerTerm))] {
+    for (term, expected) in [(2, None), (3, Some(Rule::NewerTerm))] {
         let respond = |input: &Value| {
             let node = input["dest"].as_str().unwrap();
-            let request = |to| line(to, &json!({ "type": "request" }));
             let state = |role, term| json!({ "role": role, "term": term, "voted_for": node });
             let lines = match (node, input["body"]["type"].as_str().unwrap()) {
                 ("n1", "init") => vec![idle(Some(200), &state("candidate", 1))],
-                ("n1", _) if campaigns => {
-                    vec![request("n3"), idle(Some(200), &state("follower", 2))]
-                }
-                ("n1", _) => vec![idle(Some(200), &state("follower", 2))],
-                ("n2", "init") => vec![idle(Some(10), &state("candidate", 2))],
-                ("n2", _) => vec![request("n1"), idle(Some(200), &Value::Null)],
-                _ => vec![idle(Some(200), &state("candidate", 2))],
+                ("n1", _) => vec![idle(Some(200), &state("follower", term))],
+                (_, "init") => vec![idle(Some(10), &state("candidate", term))],
+                _ => vec![line("n1", &json!({ "type": "request" })), idle(Some(200), &Value::Null)],
             };
             lines
                 .iter()
                 .map(|line| line.replacen(r#""src":"n1""#, &format!(r#""src":"{node}""#), 1))
                 .collect()
         };
-        let plan = Plan { ignored: vec![Rule::Durability], ..Plan::new(3, 1, 100) };
+        let plan = Plan { ignored: vec![Rule::Durability], ..Plan::new(2, 1, 100) };
         let trace = play(&mut Canned { respond, output: VecDeque::new() }, &plan);
         assert_eq!(trace.violation.map(|it| it.rule), expected);
     }
