@@ -10,6 +10,16 @@ from tests.harness.processes import ROOT, output, run
 
 pytestmark = pytest.mark.root
 
+CLIENT_RULES = [
+    "watch-reliable",
+    "lease-not-early",
+    "lock-exclusive",
+    "session-not-early",
+    "restore-equals-history",
+]
+# The violations that say nothing about lost data.
+OTHER_RULES = ["this machine", "this program", "the service goes on", "no process ends by itself"]
+
 
 def play(sandbox, binary, seed, *options, **env):
     """Returns the result of tests/faults/run, with four worker threads."""
@@ -20,10 +30,11 @@ def play(sandbox, binary, seed, *options, **env):
     return result
 
 
-def assert_survives(result):
+def assert_survives(result, *counted):
+    """Also asserts that the report has a count above zero for each name in `counted`."""
     assert result.returncode == 0
-    for moment in ["a checkpoint", "a snapshot transfer"]:
-        assert f"cuts during {moment}" in result.stdout
+    for name in ["cuts during a checkpoint", "cuts during a snapshot transfer", *counted]:
+        assert re.search(rf"^{name} +[1-9]", result.stdout, re.MULTILINE), name
 
 
 def violated_rule(result):
@@ -53,14 +64,13 @@ def test_the_server_survives_power_cuts(sandbox, seed, quick, part):
     """No client sees a wrong response in 1,000 cuts, a third of them of all members."""
     options = ["--only", "power", "--cuts", 30 if quick else 250]
     result = play(sandbox, programs.tenure(), seed + part, *options)
-    assert_survives(result)
-    assert "cuts during a compaction" in result.stdout
+    assert_survives(result, "cuts during a compaction", *CLIENT_RULES)
 
 
 def test_the_sqlite_example_survives_power_cuts(sandbox, seed, quick):
     """Every deposit is applied exactly once."""
     options = ["--sqlite", "--only", "power", "--cuts", 30 if quick else 250]
-    assert_survives(play(sandbox, example(), seed, *options))
+    assert_survives(play(sandbox, example(), seed, *options), "executed-at-most-once")
 
 
 @pytest.mark.parametrize("program", ["server", "example"])
@@ -72,7 +82,16 @@ def test_members_without_syncs_fail(sandbox, program):
     options = ["--minutes", 0.3, *([] if is_server else ["--sqlite"]), "--only"]
     assert play(sandbox, binary, 1, *options, "kill -9 of several").returncode == 0
     rule = violated_rule(play(sandbox, binary, 1, *options, "power loss of all"))
-    assert not rule.startswith("this ")
+    assert rule not in OTHER_RULES
+
+
+def test_a_missing_sync_of_the_log_is_found(sandbox):
+    """Clients see a loss if only the syncs of the log's segments do nothing."""
+    library = sandbox.path / "skip_log_syncs.so"
+    run("cc", "-shared", "-fPIC", "-o", library, ROOT / "tests/faults/skip_log_syncs.c")
+    binary = script(sandbox, f'LD_PRELOAD={library} exec {programs.tenure()} "$@"')
+    result = play(sandbox, binary, 1, "--only", "power loss of all", "--cuts", 10)
+    assert violated_rule(result) not in OTHER_RULES
 
 
 @pytest.mark.parametrize(

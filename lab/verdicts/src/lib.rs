@@ -59,9 +59,9 @@ impl Checks {
         }
     }
 
-    /// The number of checks that have passed.
-    pub fn passed(&self) -> u64 {
-        self.passed
+    /// The numbers of checks that have passed, and that were skipped.
+    pub fn counts(&self) -> (u64, u64) {
+        (self.passed, self.skipped)
     }
 
     /// Returns the run's verdict, or `None` if there was no check. The verdict is `Skipped` if more

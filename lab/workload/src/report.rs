@@ -165,9 +165,9 @@ impl Report {
         self.0.state.borrow().violation.clone()
     }
 
-    /// The number of checks of each rule that have passed.
-    pub fn passed(&self) -> Vec<(Rule, u64)> {
-        self.0.state.borrow().checks.iter().map(|(&rule, checks)| (rule, checks.passed())).collect()
+    /// The checks of each rule so far.
+    pub fn checks(&self) -> BTreeMap<Rule, Checks> {
+        self.0.state.borrow().checks.clone()
     }
 
     /// The verdicts of the rules whose subjects have occurred.

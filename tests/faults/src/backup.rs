@@ -9,13 +9,15 @@ use tenure_api::pb::etcdserverpb::RangeRequest;
 use tenure_api::pb::mvccpb::KeyValue;
 use tenure_launcher::{Ports, free_ports};
 use tenure_workload::{Client, Report, Rule, TIMEOUT, get};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{self, Cluster, Program};
 use crate::{address, client};
 
 /// Maximum time until the last write is in the backup, and until a restored member serves.
 const BOUND: Duration = Duration::from_secs(30);
+/// Maximum time of a restore, or of a replay of the whole backup.
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The result of a linearizable read of all keys.
 pub(crate) struct State {
@@ -41,7 +43,11 @@ pub(crate) async fn check(
     directory: &Path,
     report: &Report,
 ) {
-    let excuse = has_filled_a_disk.then_some("a full disk may have caused a gap");
+    // A leader that is restarted during a gap begins a new timeline.
+    let excuse = |error: &str| {
+        let is_gap = error.contains(" gap") || error.contains("--timeline");
+        (has_filled_a_disk && is_gap).then_some("a full disk has caused a gap")
+    };
     let deadline = Instant::now() + BOUND;
     for State { revision, pairs } in states {
         let directory = directory.join(format!("restored-{revision}"));
@@ -50,12 +56,13 @@ pub(crate) async fn check(
                 let what = || format!("a restore to the revision {revision} has other keys");
                 report.require(restored.pairs == *pairs, Rule::RestoreEqualsHistory, what);
             }
-            Err(why) => report.require_unless(excuse, false, Rule::RestoreIsComplete, || why),
+            Err(why) => report.require_unless(excuse(&why), false, Rule::RestoreIsComplete, || why),
         }
     }
-    let verified = run(backup_command(cluster, "verify")).await;
-    let what = || verified.clone().err().unwrap_or_default();
-    report.require_unless(excuse, verified.is_ok(), Rule::NoGapBelowTheCap, what);
+    match run(backup_command(cluster, "verify")).await {
+        Ok(()) => report.pass(Rule::NoGapBelowTheCap),
+        Err(why) => report.require_unless(excuse(&why), false, Rule::NoGapBelowTheCap, || why),
+    }
 }
 
 /// Restores a cluster of one member to `revision`, and reads its keys. Until `deadline`, the
@@ -101,7 +108,9 @@ fn backup_command(cluster: &Cluster, action: &str) -> Command {
 
 async fn run(command: Command) -> Result<(), String> {
     let text = format!("{command:?}");
-    let output = tokio::process::Command::from(command).output().await;
+    let mut command = tokio::process::Command::from(command);
+    let output = timeout(COMMAND_TIMEOUT, command.kill_on_drop(true).output()).await;
+    let output = output.map_err(|_| format!("{text} has not ended"))?;
     let output = output.map_err(|error| format!("{text}: {error}"))?;
     if output.status.success() {
         return Ok(());

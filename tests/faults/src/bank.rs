@@ -21,6 +21,8 @@ pub(crate) const TOKEN: &str = "faults";
 pub(crate) const ACCOUNTS: usize = 8;
 /// The pause between two requests of one client.
 const PACE: Duration = Duration::from_millis(25);
+/// Maximum time for all attempts of one deposit. No round of faults lasts as long.
+const DEPOSIT_BOUND: Duration = Duration::from_mins(2);
 
 /// The state that all clients share.
 pub(crate) struct Bank<'a> {
@@ -36,7 +38,10 @@ impl Bank<'_> {
     /// Runs the client of `account`. It stops only when it has no deposit in flight.
     pub(crate) async fn run_client(&self, account: usize, mut random: Random) {
         while !self.is_over.get() {
-            self.deposit(account, &mut random).await;
+            let deposit = self.deposit(account, &mut random);
+            self.report
+                .within(DEPOSIT_BOUND, Rule::WaitingEnds, "a deposit succeeds", deposit)
+                .await;
             if random.percent(30) {
                 self.check_balances(random.pick(&self.ports), 1).await;
             }

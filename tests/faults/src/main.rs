@@ -180,7 +180,10 @@ async fn run(arguments: Arguments) -> Result<bool, String> {
         std::env::temp_dir().join(format!("tenure-faults-{seed}-{}", std::process::id()));
     fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut random = Random::new(seed);
-    let mut cluster = set_up(&arguments, &directory, &mut random)?;
+    let mut cluster = set_up(&arguments, &directory, &mut random).inspect_err(|_| {
+        // The error of the set-up is the one to report.
+        let _ = fs::remove_dir_all(&directory);
+    })?;
     let mut kinds = arguments.kinds.clone();
     kinds.retain(|kind| cluster.bucket.volatile.is_some() || !kind.is_power_loss());
     let cuts_power = kinds.iter().any(|kind| kind.is_power_loss());

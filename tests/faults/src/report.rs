@@ -16,8 +16,8 @@ pub(crate) struct Tally {
     faults: BTreeMap<Kind, (u64, Duration)>,
     /// The number of power cuts, by the moment at which they have hit.
     pub(crate) cuts: BTreeMap<Moment, u64>,
-    /// The number of passed checks, by rule.
-    pub(crate) checks: BTreeMap<&'static str, u64>,
+    /// The numbers of passed and of skipped checks, by rule.
+    checks: BTreeMap<&'static str, (u64, u64)>,
     pub(crate) full_disks_met: u64,
     pub(crate) leaders_moved: Arc<AtomicU64>,
     operations: BTreeMap<&'static str, [u64; 3]>,
@@ -32,9 +32,10 @@ impl Tally {
         *longest = gap.max(*longest);
     }
 
-    /// Adds the checks that have passed in `report`.
+    /// Takes the counts of the checks from `report`.
     pub(crate) fn count_checks(&mut self, report: &Report) {
-        self.checks.extend(report.passed().into_iter().map(|(rule, count)| (rule.name(), count)));
+        let checks = report.checks();
+        self.checks = checks.iter().map(|(rule, checks)| (rule.name(), checks.counts())).collect();
     }
 
     /// Counts the clients' operations by kind and outcome.
@@ -75,7 +76,10 @@ impl fmt::Display for Tally {
         for (name, [completed, refused, unknown]) in &self.operations {
             writeln!(f, "{name:<36} {completed:>8} {refused:>8} {unknown:>8}")?;
         }
-        writeln!(f, "{:<36} {:>8}", "rule", "passed")?;
-        self.checks.iter().try_for_each(|(rule, count)| writeln!(f, "{rule:<36} {count:>8}"))
+        writeln!(f, "{:<36} {:>8} {:>8}", "rule", "passed", "skipped")?;
+        for (rule, (passed, skipped)) in &self.checks {
+            writeln!(f, "{rule:<36} {passed:>8} {skipped:>8}")?;
+        }
+        Ok(())
     }
 }

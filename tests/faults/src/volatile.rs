@@ -8,13 +8,16 @@
 //! I/O, which would survive even without a sync.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use rustix::fs::{Mode, OFlags};
 use rustix::mount::{UnmountFlags, unmount};
 
+const BLOCK_BYTES: usize = 4096;
 /// The space that the outer file system needs besides the image.
 const OVERHEAD_BYTES: u64 = 256 << 20;
 /// Maximum time until the kernel has released a loop device.
@@ -47,6 +50,9 @@ impl VolatileDisk {
 
     /// Discards everything that has not been flushed, and fails all further I/O.
     pub(crate) fn cut_power(&self) -> io::Result<()> {
+        if fs::metadata(&self.outer)?.dev() == fs::metadata(self.outer.join(".."))?.dev() {
+            return Err(io::Error::other("the outer file system is not mounted"));
+        }
         // ext4 has the same ioctl as XFS. Without `-f`, it does not commit the journal.
         run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(&self.outer))
     }
@@ -59,16 +65,19 @@ impl VolatileDisk {
         mount(&self.inner_image(), &self.inner)
     }
 
-    /// Fails unless a power cut on this machine keeps a synced file and loses an unsynced one.
+    /// Fails unless a power cut on this machine keeps a synced block, and loses a direct write that
+    /// has overwritten it.
     fn check_loses_data(&self) -> io::Result<()> {
-        let synced = self.inner.join("synced");
-        let unsynced = self.inner.join("unsynced");
-        fs::write(&synced, "data")?;
-        File::open(&synced)?.sync_all()?;
-        fs::write(&unsynced, "data")?;
+        let path = self.inner.join("probe");
+        fs::write(&path, [1; BLOCK_BYTES])?;
+        File::open(&path)?.sync_all()?;
+        let buffer = [2; 2 * BLOCK_BYTES];
+        let aligned = &buffer[buffer.as_ptr().align_offset(BLOCK_BYTES)..][..BLOCK_BYTES];
+        let direct = rustix::fs::open(&path, OFlags::WRONLY | OFlags::DIRECT, Mode::empty())?;
+        File::from(direct).write_all(aligned)?;
         self.cut_power()?;
         self.restore_power()?;
-        if fs::read(&synced)? != b"data" || fs::read(&unsynced).is_ok_and(|it| it == b"data") {
+        if fs::read(&path)? != [1; BLOCK_BYTES] {
             return Err(io::Error::other("a power cut does not work as expected"));
         }
         Ok(())

@@ -45,8 +45,8 @@ impl Attack<'_> {
         for_each(&disks, VolatileDisk::restore_power).await
     }
 
-    /// Stops the processes of `members`, which would otherwise see their disks fail. Returns whether
-    /// they were stopped at `moment`.
+    /// Stops the processes of `members`, which would otherwise see their disks fail. Returns
+    /// whether they were stopped at `moment`.
     async fn freeze_at(&mut self, members: &[usize], moment: Moment) -> Result<bool, Violation> {
         let first = members[0];
         match moment {
