@@ -107,17 +107,20 @@ fn the_counts_in_the_readme_are_those_that_the_tests_enforce() {
     let names = excluded.lines().filter_map(|line| line.split('\t').next());
     let excluded = names.filter(|name| name.starts_with("Test") && !name.contains('/')).count();
     for claim in [
-        format!("find {} deliberately planted", faults("faults", "fault")),
-        format!("not find {} others", faults("faults", "txt")),
-        format!(
-            "find {} more, and [misses {}]",
-            faults("servers", "fault"),
-            faults("servers", "txt")
-        ),
+        format!("{} planted bugs", faults("faults", "fault") + faults("servers", "fault")),
         format!("passes {} of", passed("common")),
         format!("and {} end-to-end tests; {excluded} more", passed("e2e")),
         format!("the {} storage tests", passed("kubernetes")),
     ] {
         assert!(readme.contains(&claim), "README.md should say: {claim}");
+    }
+    let evidence = read("docs/reference/evidence.md".as_ref());
+    for directory in ["faults", "servers"] {
+        for claim in [
+            format!("{} planted faults", faults(directory, "fault")),
+            format!("misses [{} others]", faults(directory, "txt")),
+        ] {
+            assert!(evidence.contains(&claim), "docs/reference/evidence.md should say: {claim}");
+        }
     }
 }
