@@ -18,6 +18,10 @@ use crate::{address, client};
 const BOUND: Duration = Duration::from_secs(30);
 /// Maximum time of a restore, or of a replay of the whole backup.
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(10);
+/// The messages with which `tenure backup` reports a gap. A leader that is restarted during a gap
+/// begins a new timeline.
+const GAP_MESSAGES: [&str; 3] =
+    ["objects are missing from", "no restorable state matches the target", "Add --timeline"];
 
 /// The result of a linearizable read of all keys.
 pub(crate) struct State {
@@ -43,9 +47,8 @@ pub(crate) async fn check(
     directory: &Path,
     report: &Report,
 ) {
-    // A leader that is restarted during a gap begins a new timeline.
     let excuse = |error: &str| {
-        let is_gap = error.contains(" gap") || error.contains("--timeline");
+        let is_gap = GAP_MESSAGES.iter().any(|message| error.contains(message));
         (has_filled_a_disk && is_gap).then_some("a full disk has caused a gap")
     };
     let deadline = Instant::now() + BOUND;
