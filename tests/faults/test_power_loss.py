@@ -19,6 +19,8 @@ CLIENT_RULES = [
 ]
 # The violations that say nothing about lost data.
 OTHER_RULES = ["this machine", "this program", "the service goes on", "no process ends by itself"]
+# The messages of a member that notices lost data before any client does, and refuses to serve.
+LOST_DATA = "is damaged|rolled back to an older copy|has lost its data|was emptied or replaced"
 
 
 def play(sandbox, binary, seed, *options, **env):
@@ -41,6 +43,10 @@ def violated_rule(result):
     found = re.search(r'VIOLATION of "(.+?)"', result.stdout)
     assert result.returncode == 1 and found
     return found[1]
+
+
+def assert_loses_data(result):
+    assert violated_rule(result) not in OTHER_RULES or re.search(LOST_DATA, result.stdout)
 
 
 def script(sandbox, text):
@@ -81,17 +87,15 @@ def test_members_without_syncs_fail(sandbox, program):
     binary = script(sandbox, f'exec eatmydata {programs.tenure() if is_server else example()} "$@"')
     options = ["--minutes", 0.3, *([] if is_server else ["--sqlite"]), "--only"]
     assert play(sandbox, binary, 1, *options, "kill -9 of several").returncode == 0
-    rule = violated_rule(play(sandbox, binary, 1, *options, "power loss of all"))
-    assert rule not in OTHER_RULES
+    assert_loses_data(play(sandbox, binary, 1, *options, "power loss of all"))
 
 
 def test_a_missing_sync_of_the_log_is_found(sandbox):
-    """Clients see a loss if only the syncs of the log's segments do nothing."""
+    """Data is lost if only the syncs of the log's segments do nothing."""
     library = sandbox.path / "skip_log_syncs.so"
     run("cc", "-shared", "-fPIC", "-o", library, ROOT / "tests/faults/skip_log_syncs.c")
     binary = script(sandbox, f'LD_PRELOAD={library} exec {programs.tenure()} "$@"')
-    result = play(sandbox, binary, 1, "--only", "power loss of all", "--cuts", 10)
-    assert violated_rule(result) not in OTHER_RULES
+    assert_loses_data(play(sandbox, binary, 1, "--only", "power loss of all", "--cuts", 10))
 
 
 @pytest.mark.parametrize(
