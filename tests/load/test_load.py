@@ -90,7 +90,8 @@ def test_overload_starves_no_client(sandbox, quick):
 )
 def test_greedy_clients_starve_no_other(sandbox, quick, arguments, flags):
     """For a minute, many clients send requests of the maximum size at once."""
-    seconds = 5 if quick else 60
+    # The first requests of all clients are 1.5 GB, and the first response can take six seconds.
+    seconds = 15 if quick else 60
     cluster = Cluster(sandbox, 3, *flags).start()
     with no_election(cluster):
         light = start_light_load(cluster, seconds, "--clients=30 --key-space=1 --value-bytes=256")
