@@ -48,8 +48,7 @@ pub(crate) async fn check(
     report: &Report,
 ) {
     let excuse = |error: &str| {
-        let is_gap = GAP_MESSAGES.iter().any(|message| error.contains(message));
-        (has_filled_a_disk && is_gap).then_some("a full disk has caused a gap")
+        (has_filled_a_disk && reports_only_gaps(error)).then_some("a full disk has caused a gap")
     };
     let deadline = Instant::now() + BOUND;
     for State { revision, pairs } in states {
@@ -66,6 +65,12 @@ pub(crate) async fn check(
         Ok(()) => report.pass(Rule::NoGapBelowTheCap),
         Err(why) => report.require_unless(excuse(&why), false, Rule::NoGapBelowTheCap, || why),
     }
+}
+
+/// Whether the output of a failed command reports a gap, and no damage besides it.
+fn reports_only_gaps(output: &str) -> bool {
+    let is_gap = |text: &str| GAP_MESSAGES.iter().any(|message| text.contains(message));
+    is_gap(output) && output.lines().filter(|line| line.contains("FAILED")).all(is_gap)
 }
 
 /// Restores a cluster of one member to `revision`, and reads its keys. Until `deadline`, the
@@ -120,4 +125,18 @@ async fn run(command: Command) -> Result<(), String> {
     }
     let printed = [output.stdout, output.stderr].concat();
     Err(format!("{text}: {}", String::from_utf8_lossy(&printed)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::reports_only_gaps;
+
+    #[test]
+    fn a_gap_does_not_excuse_damage() {
+        let gap = "FAILED  1: objects are missing from 5 to 9\n";
+        let damage = "FAILED  12: cannot use the object log-12: it is damaged\n";
+        assert!(reports_only_gaps(gap));
+        assert!(!reports_only_gaps(damage));
+        assert!(!reports_only_gaps(&format!("{gap}{damage}")));
+    }
 }
