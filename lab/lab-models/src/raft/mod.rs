@@ -2,9 +2,9 @@
 //! Understandable Consensus Algorithm*, extended version, 2014), with a [`Switch`] for each safety
 //! rule and each common mistake.
 //!
-//! Read `server.rs` beside figure 2. Unlike Tenure's own Raft, this model has no PreVote, no no-op
-//! entry and no separate heartbeat message. Reads go through the log. Some extensions from the
-//! thesis can be switched on, to test the tester.
+//! Read `server/mod.rs` beside figure 2. Unlike Tenure's own Raft, this model has no PreVote, no
+//! no-op entry and no separate heartbeat message. Reads go through the log. Some extensions from
+//! the thesis can be switched on, to test the tester.
 //!
 //! Unlike the other models, this one is a program for `tenure-raft-tester`, as a student's Raft
 //! is. The tester checks the properties of figure 3, and has found the counterexamples.

@@ -51,7 +51,7 @@ impl Cors {
         request: &Request<B>,
         is_encrypted: bool,
     ) -> Result<AllowedOrigin, Box<Response<Body>>> {
-        // Browsers speak HTTP/2 only with TLS, and its `:authority` is masked (`authority.rs`).
+        // Browsers speak HTTP/2 only with TLS, and its `:authority` is masked (`grpc::authority`).
         if !is_encrypted && !self.hosts.is_empty() && request.version() != Version::HTTP_2 {
             let host = host(authority(request));
             if !self.hosts.iter().any(|known| known == host) {

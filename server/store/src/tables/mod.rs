@@ -472,7 +472,7 @@ const FORMAT_VERSION: u8 = 2;
 ///                  or 6 and a caller
 /// ```
 ///
-/// Each table defines its own kinds and bodies (`cluster.rs`, `keys/codec.rs`, `leases.rs`).
+/// Each table defines its own kinds and bodies (`cluster`, `keys::codec`, `leases`).
 /// Counts, lengths and member ids are unsigned varints; revisions, limits and lease ids are signed
 /// varints; byte strings are prefixed with their length. Every command has one encoding, except
 /// that numbers may have unnecessary zero bytes. Decoding shares the memory of the entry and
