@@ -33,12 +33,12 @@ pub struct PageFile {
 }
 
 macro_rules! files {
-    ($content_type:literal: $($name:literal)*) => {
-        [$(PageFile {
+    ($content_type:literal, $($directory:literal: [$($name:literal)*])*) => {
+        [$($(PageFile {
             name: $name,
             content_type: $content_type,
-            content: include_str!(concat!("../page/", $name)),
-        },)*]
+            content: include_str!(concat!($directory, $name)),
+        },)*)*]
     };
 }
 
@@ -47,15 +47,17 @@ const INDEX: &str = include_str!("../page/index.html");
 /// the tag `MAIN_SCRIPT` are replaced with inline content.
 const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
 const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
-const STYLE: &str = include_str!("../page/lab.css");
-/// The page's JavaScript modules.
+const STYLE: &str = include_str!("../../../web/lab.css");
+/// The page's JavaScript modules: those that it shares with the console, and its own.
 const MODULES: [PageFile; 32] = files!(
-    "text/javascript; charset=utf-8":
-    "address.js" "changes.js" "dom.js" "engine.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js"
-    "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js"
-    "output.js" "recording.js" "report.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js"
-    "switches.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js" "marks.js"
-    "requests.js"
+    "text/javascript; charset=utf-8",
+    "../../../web/": ["dom.js" "glyphs.js" "recording.js" "ring.js" "theme.js"]
+    "../page/": [
+        "address.js" "changes.js" "engine.js" "etcdctl.js" "futures.js" "guide.js" "lanes.js"
+        "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js" "output.js"
+        "report.js" "settings.js" "source.js" "strip.js" "text.js" "switches.js" "timeline.js"
+        "tours.js" "twin.js" "verdict.js" "marks.js" "requests.js"
+    ]
 );
 
 /// Returns the static file with this name, if there is one. The empty name is the HTML page.

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 /// The top-level directories that group the workspace's crates into products. A crate may depend
 /// only on crates in its own directory and in those listed before it.
-const PRODUCTS: [&str; 3] = ["library", "server", "lab"];
+const PRODUCTS: [&str; 6] = ["library", "server", "client", "simulation", "lab", "bench"];
 /// The name of the crate that builds the `tenure` executable.
 const BINARY: &str = "tenure";
 /// Crates that must always give the same result from the same inputs.
@@ -101,7 +101,7 @@ const REAL_DISK: &str = "library/disk/src/real_disk";
 /// The files of deterministic crates that may use hash tables, because they need the speed. They
 /// never iterate over the tables, and their hashers have no random seed.
 const LOOKUP_TABLES: [&str; 2] =
-    ["lab/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
+    ["simulation/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
 /// Files that are exempt from the check that their crate is deterministic. One sleeps between two
 /// runs of a simulation, to detect state machines that read a clock. One crashes a real process.
 const REAL_TIME: [&str; 2] =
@@ -121,13 +121,20 @@ fn crates_of(product: &str) -> Vec<String> {
         .map(|entry| entry.expect("an entry can be read"))
         // A directory without `src` is a workspace of its own.
         .filter(|entry| entry.path().join("src").exists())
+        .filter(|entry| !is_development_tool(&entry.path()))
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
         .collect();
     names.sort();
     names
 }
 
-/// Returns the names of all crates in `library`, `server` and `lab`, and of the binary's crate.
+/// Whether the crate in `directory` belongs to the workspace of `tools`, and not to the main one.
+fn is_development_tool(directory: &Path) -> bool {
+    let manifest = fs::read_to_string(directory.join("Cargo.toml")).expect("a manifest");
+    manifest.lines().any(|line| line.starts_with("workspace = \""))
+}
+
+/// Returns the names of all crates in [`PRODUCTS`], and of the binary's crate.
 fn crates() -> Vec<String> {
     PRODUCTS.into_iter().flat_map(crates_of).chain([BINARY.to_owned()]).collect()
 }

@@ -31,8 +31,8 @@ fn dependencies(name: &str) -> BTreeSet<String> {
     direct.flat_map(with_theirs).collect()
 }
 
-/// The crates in `library` must not depend on those in `server` or `lab`, nor those in `server` on
-/// those in `lab`. Development dependencies count too, since each directory must be testable alone.
+/// A crate must not depend on one in a later directory of [`PRODUCTS`]. Development dependencies
+/// count too, since each directory must be testable alone.
 #[test]
 fn no_product_depends_on_a_later_one() {
     let mut allowed = Vec::new();
@@ -115,7 +115,7 @@ fn only_the_wiring_knows_the_migration() {
 fn grpc_clients_share_one_dialer_and_one_token_interceptor() {
     const RESERVED: [&str; 3] = [".connect_lazy(", ".connect_with_connector", "impl Interceptor"];
     for (file, source) in rust_files() {
-        if file.starts_with("server/connection/") || file.starts_with("tenure/tests/tidy/") {
+        if file.starts_with("client/connection/") || file.starts_with("tenure/tests/tidy/") {
             continue;
         }
         for (line, text) in code_lines(&source) {

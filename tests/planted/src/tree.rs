@@ -69,10 +69,10 @@ const MAIN: &str = "
 extern crate self as tenure_console;
 
 mod lab;
-#[path = \"../../server/console/src/local_page.rs\"]
+#[path = \"../../client/console/src/local_page.rs\"]
 mod local_page;
 mod sim;
-#[path = \"../../server/ctl/src/stdout.rs\"]
+#[path = \"../../client/ctl/src/stdout.rs\"]
 mod stdout;
 
 #[global_allocator]
@@ -261,7 +261,11 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
             "Cargo.lock",
             "library",
             "server",
+            "client",
+            "simulation",
             "lab",
+            "bench",
+            "web",
             "tenure",
         ],
         Source::Head => &[
@@ -275,7 +279,11 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
             "Cargo.lock",
             "library/",
             "server/",
+            "client/",
+            "simulation/",
             "lab/",
+            "bench/",
+            "web/",
             "tenure/",
         ],
     };
@@ -396,7 +404,7 @@ fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), Stri
 
 /// Renames the binary of `tenure-server-sim`, so that it does not overwrite the workspace's.
 fn rename_server_simulator(files: &mut BTreeMap<String, Vec<u8>>) {
-    let manifest = "lab/server-sim/Cargo.toml";
+    let manifest = "simulation/server-sim/Cargo.toml";
     let renamed = source(files, manifest).replace(
         "[[bin]]\nname = \"tenure-server-sim\"",
         &format!("[[bin]]\nname = \"{SERVERS_BINARY}\""),

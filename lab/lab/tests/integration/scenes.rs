@@ -123,10 +123,7 @@ fn all_page_files_are_served_and_a_recording_is_self_contained() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("page");
     for file in std::fs::read_dir(page).expect("the page") {
         let name = file.expect("a file").file_name().into_string().expect("text");
-        assert!(
-            ["index.html", "console"].contains(&name.as_str()) || page_file(&name).is_some(),
-            "{name} is served"
-        );
+        assert!(name == "index.html" || page_file(&name).is_some(), "{name} is served");
     }
     let page = page_with(&order(&[("scene", "first-election")]));
     assert!(!page.contains("src=") && !page.contains("lab.css"), "nothing is fetched");

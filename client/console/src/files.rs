@@ -1,20 +1,23 @@
-//! The static files of the console's page. They are stored in `lab/lab/page`, because the page
-//! shares modules with the laboratory's page and there is no build step.
+//! The static files of the console's page: its own, in `page`, and those that it shares with the
+//! laboratory, in the repository's directory `web`. Both directories are served at the same URL.
 
 macro_rules! files {
-    ($($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../../../lab/lab/page/", $name))),)*]
+    ($($directory:literal: [$($name:literal)*])*) => {
+        &[$($(($name, include_str!(concat!($directory, $name))),)*)*]
     };
 }
 
 const FILES: &[(&str, &str)] = files!(
-    "console/index.html" "console/console.css" "lab.css" "dom.js" "glyphs.js" "recording.js"
-    "ring.js" "theme.js" "console/api.js" "console/bytes.js" "console/changes.js"
-    "console/claims.js" "console/cluster.js" "console/dialog.js" "console/diff.js"
-    "console/history.js" "console/keys.js" "console/links.js" "console/live.js" "console/main.js"
-    "console/members.js" "console/metrics.js" "console/overview.js" "console/rights.js"
-    "console/rows.js" "console/tree.js" "console/value.js" "console/znodes.js" "console/bars.js"
-    "console/space.js" "console/top.js" "console/holders.js"
+    "../../../web/": ["lab.css" "dom.js" "glyphs.js" "recording.js" "ring.js" "theme.js"]
+    "../page/": [
+        "console/index.html" "console/console.css" "console/api.js" "console/bytes.js"
+        "console/changes.js" "console/claims.js" "console/cluster.js" "console/dialog.js"
+        "console/diff.js" "console/history.js" "console/keys.js" "console/links.js"
+        "console/live.js" "console/main.js" "console/members.js" "console/metrics.js"
+        "console/overview.js" "console/rights.js" "console/rows.js" "console/tree.js"
+        "console/value.js" "console/znodes.js" "console/bars.js" "console/space.js"
+        "console/top.js" "console/holders.js"
+    ]
 );
 
 /// Returns the content type and the content of the file `name`. The empty name selects

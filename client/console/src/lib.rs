@@ -1,9 +1,9 @@
 //! The command `tenure console`, which serves a web console for a running cluster on localhost.
 //!
-//! The page (`lab/lab/page/console`) queries the members through their JSON gateway and `/metrics`,
-//! so it works with etcd too. This crate serves the page, and proxies its calls. The proxy adds
-//! authentication and TLS, which a page cannot do itself, and allows only the calls that the page
-//! needs.
+//! The page (`client/console/page/console`) queries the members through their JSON gateway and
+//! `/metrics`, so it works with etcd too. This crate serves the page, and proxies its calls. The
+//! proxy adds authentication and TLS, which a page cannot do itself, and allows only the calls that
+//! the page needs.
 //!
 //! Anyone who can use the console has the permissions of its user, so access to localhost is not
 //! enough: each call must contain a secret. The secret is in the fragment of the printed URL, after
