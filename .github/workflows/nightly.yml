@@ -35,7 +35,9 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: tenure
-          path: target/release/tenure
+          path: |
+            target/release/tenure
+            target/release/tenure-workbench
           retention-days: 1
   stage:
     needs: [list, build]
@@ -63,5 +65,5 @@ jobs:
           name: tenure
           path: target/release
       # An artifact does not keep its permissions.
-      - run: chmod +x target/release/tenure
+      - run: chmod +x target/release/tenure target/release/tenure-workbench
       - run: .ci/nightly --tier "$TIER" ${{ matrix.stage }}

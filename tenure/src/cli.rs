@@ -18,7 +18,7 @@ use tenure_ctl::{ClientCommand, exit};
 use crate::dev::DevArguments;
 use crate::serve::arguments::Rewritten;
 use crate::serve::{self, BAD_COMMAND_LINE, ServeArguments};
-use crate::{help, stdout};
+use crate::{help, stdout, workbench};
 
 /// A replicated, strictly serializable key-value store that speaks the etcd v3 API.
 #[derive(Debug, Parser)]
@@ -67,17 +67,9 @@ pub(crate) enum Command {
         #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', help_heading = None)]
         zookeeper: Vec<tenure_zookeeper::Address>,
     },
-    /// Benchmark servers that implement the etcd v3 API
-    #[command(subcommand)]
-    #[cfg(feature = "bench")]
-    Bench(tenure_bench::BenchCommand),
-    /// Run the simulator: the server's code under crashes, partitions and power loss, from a seed
-    #[cfg(feature = "lab")]
-    Sim(crate::sim::SimArguments),
-    /// Open the laboratory: an interactive visualization of Raft with fault injection, and a tester
-    /// for your own Raft
-    #[cfg(feature = "lab")]
-    Lab(crate::lab::LabArguments),
+    /// A command line for the workbench, without the program's name.
+    #[command(skip)]
+    Workbench(Vec<OsString>),
     /// Print the completion script of a shell: `source <(tenure completions bash)`
     Completions {
         /// The shell
@@ -139,7 +131,7 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
     {
         return Ok(Parsed::Version);
     }
-    let mut definition = tenure_ctl::options::with_environment(Cli::command());
+    let mut definition = tenure_ctl::options::with_environment(definition());
     definition.build();
     let mut warnings = Vec::new();
     if words.get(1).is_some_and(|word| word == "serve") {
@@ -151,6 +143,11 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
         warnings = rewritten.warnings;
     }
     let arguments = tenure_ctl::arguments::rewrite(&definition, words);
+    if let Some(arguments) = arguments.get(1..)
+        && workbench::handles(arguments)
+    {
+        return Ok(Parsed::Command(Box::new(Command::Workbench(arguments.to_vec()))));
+    }
     // Grouping renders the list of commands, so it is left out unless the help may be printed.
     let mut matches = definition
         .clone()
@@ -217,8 +214,7 @@ fn rewrite_serve(
 /// Returns the exit code for a clap error. Client commands use etcdctl's codes. Commands such as
 /// `serve` and `backup` use the conventional code 2, as etcd does.
 fn exit_code(error: &clap::Error, words: &[OsString]) -> u8 {
-    const OTHERS: [&str; 10] =
-        ["serve", "backup", "salvage", "zk", "dev", "bench", "sim", "lab", "completions", "man"];
+    const OTHERS: [&str; 7] = ["serve", "backup", "salvage", "zk", "dev", "completions", "man"];
     let is_other = words.get(1).is_some_and(|word| OTHERS.iter().any(|other| word == other));
     match error.kind() {
         ErrorKind::DisplayHelp
@@ -248,10 +244,16 @@ fn missing_usage(error: &clap::Error, words: &[OsString]) -> Option<String> {
     Some(command.render_usage().to_string())
 }
 
+/// Returns the definition of all commands. Those of the workbench lack their options.
+fn definition() -> clap::Command {
+    Cli::command().subcommands(workbench::summaries())
+}
+
 /// Returns the definition of all commands and options, from which the man pages and completion
-/// scripts are generated.
-pub(crate) fn definition() -> clap::Command {
-    Cli::command()
+/// scripts are generated. It has the options of the workbench only if that is installed.
+pub(crate) fn full_definition() -> clap::Command {
+    workbench::definitions()
+        .map_or_else(definition, |commands| Cli::command().subcommands(commands))
 }
 
 #[cfg(test)]
@@ -412,8 +414,6 @@ mod tests {
             ("tenure serve --max-txn-ops", BAD_COMMAND_LINE),
             ("tenure serve --listen-peer-urls x", BAD_COMMAND_LINE),
             ("tenure dev --frobnicate", BAD_COMMAND_LINE),
-            ("tenure sim --seed x", BAD_COMMAND_LINE),
-            ("tenure bench --frobnicate", BAD_COMMAND_LINE),
         ] {
             let error = parse_words(words).expect_err(words);
             let list: Vec<OsString> = words.split(' ').map(OsString::from).collect();
@@ -421,6 +421,22 @@ mod tests {
             let usage = missing_usage(&error, &list).unwrap_or_else(|| error.to_string());
             assert!(usage.contains("Usage: tenure"), "{words}: {usage}");
         }
+    }
+
+    #[test]
+    fn the_workbench_gets_its_command_lines() {
+        for (words, expected) in [
+            ("tenure sim --help", "sim --help"),
+            ("tenure help lab test", "help lab test"),
+            ("tenure lab test -- node -- -x", "lab test -- node -- -x"),
+            ("tenure --endpoints a:1 bench put", "bench --endpoints a:1 put"),
+        ] {
+            let Command::Workbench(arguments) = parse_words(words).expect(words) else {
+                panic!("{words}: another command");
+            };
+            assert_eq!(arguments, expected.split(' ').collect::<Vec<_>>());
+        }
+        assert!(matches!(parse_words("tenure get sim"), Ok(Command::Client(_))));
     }
 
     #[test]

@@ -21,15 +21,14 @@ const GROUPS: [(&str, &[&str]); 9] = [
 /// Returns `root` with a help that lists its commands in groups.
 pub(crate) fn with_groups(root: Command) -> Command {
     let groups: String =
-        GROUPS.iter().filter_map(|(heading, names)| render_group(&root, heading, names)).collect();
+        GROUPS.iter().map(|(heading, names)| render_group(&root, heading, names)).collect();
     root.help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{groups}\
          See `tenure COMMAND --help` for the options of a command."
     ))
 }
 
-/// Renders one group, or returns `None` if this build has none of its commands.
-fn render_group(root: &Command, heading: &'static str, names: &[&str]) -> Option<String> {
+fn render_group(root: &Command, heading: &'static str, names: &[&str]) -> String {
     let commands = names.iter().filter_map(|name| root.find_subcommand(name)).cloned();
     let mut group = Command::new("group")
         .subcommands(commands.enumerate().map(|(order, command)| command.display_order(order)))
@@ -38,5 +37,5 @@ fn render_group(root: &Command, heading: &'static str, names: &[&str]) -> Option
         .disable_help_subcommand(true)
         .max_term_width(MAX_COLUMNS)
         .help_template("{all-args}");
-    group.has_subcommands().then(|| format!("{}\n", group.render_help().ansi()))
+    format!("{}\n", group.render_help().ansi())
 }

@@ -1,4 +1,4 @@
-//! The `tenure` binary: the server, the simulator and other tools, and the client commands.
+//! The `tenure` binary: the server, its maintenance tools, and the client commands.
 //!
 //! This file only dispatches the parsed command to its implementation; see [`cli`] for the parser.
 
@@ -9,15 +9,12 @@ mod backup;
 mod cli;
 mod dev;
 mod help;
-#[cfg(feature = "lab")]
-mod lab;
 mod manual;
 mod migrate;
 mod restore;
 mod salvage;
 mod serve;
-#[cfg(feature = "lab")]
-mod sim;
+mod workbench;
 mod zk;
 
 use std::process::ExitCode;
@@ -41,12 +38,7 @@ fn main() -> ExitCode {
         Command::Client(command) => {
             tenure_ctl::main(command, |it| Box::pin(restore::restore(it)), restore::usage)
         }
-        #[cfg(feature = "bench")]
-        Command::Bench(command) => tenure_bench::main(command),
-        #[cfg(feature = "lab")]
-        Command::Sim(arguments) => sim::main(&arguments),
-        #[cfg(feature = "lab")]
-        Command::Lab(arguments) => lab::main(&arguments),
+        Command::Workbench(arguments) => workbench::main(&arguments),
         Command::Version(_options) => cli::print_client_version(),
         Command::Backup(command) => backup::main(command),
         Command::Migrate(command) => migrate::main(&command),

@@ -87,7 +87,9 @@ def test_package_has_the_binary_of_the_archive(sandbox, downloads):
     run("dpkg-deb", "--control", downloads.package, sandbox.path / "DEBIAN")
     assert "usr/bin/tenure: OK" in output("md5sum", "--check", "DEBIAN/md5sums", cwd=sandbox.path)
     assert filecmp.cmp(sandbox.path / "usr/bin/tenure", downloads.binary, shallow=False)
-    assert (sandbox.path / "usr/share/man/man1/tenure-serve.1.gz").exists()
+    assert (sandbox.path / "usr/bin/tenure-workbench").exists()
+    for command in ("serve", "bench-put"):
+        assert (sandbox.path / f"usr/share/man/man1/tenure-{command}.1.gz").exists()
 
 
 @pytest.mark.root

@@ -17,6 +17,7 @@ pub mod arguments;
 pub mod boolean;
 mod commands;
 mod connection;
+pub mod description;
 mod destination;
 pub mod dial;
 mod discovery;

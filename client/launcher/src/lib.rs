@@ -26,7 +26,7 @@ pub use self::error::Error;
 pub use self::free_ports::free_ports;
 pub use self::member::{AsMember, Member};
 pub use self::ports::Ports;
-pub use self::process::{Process, command, own_program};
+pub use self::process::{Process, command, own_program, sibling_program};
 pub use self::wait::{unless_exited, wait_until};
 
 /// The polling interval of all waits.

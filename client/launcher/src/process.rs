@@ -32,6 +32,17 @@ pub fn own_program() -> PathBuf {
     env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())
 }
 
+/// Returns the path of the program `name` in the directory of this process's own program.
+///
+/// # Errors
+///
+/// Fails if the operating system does not report the path of this process's program.
+pub fn sibling_program(name: &str) -> io::Result<PathBuf> {
+    let own = env::current_exe()?;
+    // macOS reports the symbolic link by which the program was started.
+    Ok(own.canonicalize().unwrap_or(own).with_file_name(name))
+}
+
 /// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process(Mutex<Child>);

@@ -124,6 +124,34 @@ async fn every_member_serves_every_request() {
 }
 
 #[test]
+fn man_pages_and_completions_have_the_options_of_the_workbench() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut man = tenure();
+    man.arg("man").arg(directory.path());
+    run(man, "");
+    let page = std::fs::read_to_string(directory.path().join("tenure-bench-failover.1"));
+    assert!(page.expect("a man page").contains(r"\-\-etcd\-binary"));
+
+    let mut completions = tenure();
+    completions.args(["completions", "bash"]);
+    assert!(run(completions, "").contains("--etcd-binary"));
+}
+
+#[test]
+fn without_the_workbench_only_its_commands_fail() {
+    // A hard link needs the same file system. Unlike a copy, it is never open for writing.
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let alone = directory.path().join("tenure");
+    std::fs::hard_link(env!("CARGO_BIN_EXE_tenure"), &alone).expect("a link");
+    let output =
+        |words: &[&str]| tenure_launcher::command(&alone).args(words).output().expect("it starts");
+    let sim = output(&["sim", "--seed", "1"]);
+    let said = String::from_utf8_lossy(&sim.stderr);
+    assert!(!sim.status.success() && said.contains("cannot run tenure-workbench"), "{said}");
+    assert!(output(&["completions", "bash"]).status.success());
+}
+
+#[test]
 fn bench_fails_early_if_the_etcd_binary_is_missing() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();

@@ -64,8 +64,6 @@ mod pings;
 mod placement;
 mod process;
 mod quotas;
-#[cfg(feature = "lab")]
-mod raft_tester;
 mod read_replicas;
 mod readiness;
 mod recipes;

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 /// The top-level directories that group the workspace's crates into products. A crate may depend
 /// only on crates in its own directory and in those listed before it.
 const PRODUCTS: [&str; 6] = ["library", "server", "client", "simulation", "lab", "bench"];
-/// The name of the crate that builds the `tenure` executable.
-const BINARY: &str = "tenure";
+/// The top-level crates, which build the two executables.
+const BINARIES: [&str; 2] = ["tenure", "workbench"];
 /// Crates that must always give the same result from the same inputs.
 const DETERMINISTIC: [&str; 16] = [
     "random",
@@ -73,7 +73,8 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that may read a clock.
-const WITH_CLOCK: [&str; 20] = [
+const WITH_CLOCK: [&str; 21] = [
+    "workbench",
     "grader",
     "backup",
     "server-sim",
@@ -134,14 +135,14 @@ fn is_development_tool(directory: &Path) -> bool {
     manifest.lines().any(|line| line.starts_with("workspace = \""))
 }
 
-/// Returns the names of all crates in [`PRODUCTS`], and of the binary's crate.
+/// Returns the names of all crates in [`PRODUCTS`], and of [`BINARIES`].
 fn crates() -> Vec<String> {
-    PRODUCTS.into_iter().flat_map(crates_of).chain([BINARY.to_owned()]).collect()
+    PRODUCTS.into_iter().flat_map(crates_of).chain(BINARIES.map(str::to_owned)).collect()
 }
 
 fn crate_directory(name: &str) -> PathBuf {
-    if name == BINARY {
-        return root().join(BINARY);
+    if BINARIES.contains(&name) {
+        return root().join(name);
     }
     let mut candidates = PRODUCTS.into_iter().map(|product| root().join(product).join(name));
     candidates.find(|path| path.exists()).unwrap_or_else(|| panic!("there is no crate {name}"))

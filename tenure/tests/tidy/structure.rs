@@ -92,6 +92,25 @@ fn no_wire_protocol_below_the_front_end_and_no_store_below_kv() {
     }
 }
 
+/// A change to a simulator, the laboratory or the load generator must leave `tenure` identical. So
+/// `tenure` links none of their crates, and includes none of their files.
+#[test]
+fn the_server_executable_contains_nothing_of_the_workbench() {
+    const DIRECTORIES: [&str; 3] = ["simulation", "lab", "bench"];
+    let linked = dependencies("tenure");
+    let simulators = ["sim-cluster", "testkit"].map(str::to_owned);
+    for name in DIRECTORIES.into_iter().flat_map(crates_of).chain(simulators) {
+        assert!(!linked.contains(&format!("tenure-{name}")), "tenure links {name}");
+    }
+    for name in linked.iter().filter_map(|name| name.strip_prefix("tenure-")).chain(["tenure"]) {
+        for (file, source) in rust_files_below(&crate_directory(name).join("src")) {
+            for directory in DIRECTORIES.into_iter().chain(["workbench"]) {
+                assert!(!source.contains(&format!("../{directory}/")), "{file} uses {directory}");
+            }
+        }
+    }
+}
+
 #[test]
 fn the_front_ends_do_not_depend_on_each_other() {
     assert!(

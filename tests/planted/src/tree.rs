@@ -33,9 +33,9 @@ const UNOPTIMIZED: [&str; 13] = [
     "prost-types",
     "rustls",
     "rustls-webpki",
-    "tenure",
     "tenure-migrate",
     "tenure-tls",
+    "tenure-workbench",
     "x509-parser",
 ];
 
@@ -178,7 +178,7 @@ pub fn build(
     cargo.arg("--profile=simulation");
     // Always selecting both packages gives their dependencies the same features, so that the two
     // simulators share one build.
-    cargo.args(["--package", "tenure", "--package", "tenure-server-sim"]);
+    cargo.args(["--package", "tenure-workbench", "--package", "tenure-server-sim"]);
     cargo.args(simulators.iter().flat_map(|simulator| ["--bin", simulator.binary()]));
     for package in UNOPTIMIZED {
         cargo.args(["--config", &format!("profile.simulation.package.{package}.opt-level=0")]);
@@ -186,7 +186,7 @@ pub fn build(
     run(cargo, &tree).map(|()| target_dir.join("simulation"))
 }
 
-/// Copies the tree like [`build`], but keeps the whole binary crate. Returns the copy's directory.
+/// Copies the tree like [`build`], but for a real server. Returns the copy's directory.
 pub fn copy(
     root: &Path,
     target_dir: &Path,
@@ -267,6 +267,7 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
             "bench",
             "web",
             "tenure",
+            "workbench",
         ],
         Source::Head => &[
             "ls-tree",
@@ -285,6 +286,7 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
             "bench/",
             "web/",
             "tenure/",
+            "workbench/",
         ],
     };
     let names = String::from_utf8(git(root, list)?).map_err(|error| error.to_string())?;
@@ -388,17 +390,17 @@ fn locate(
     }
 }
 
-/// Reduces the binary crate to the simulator and the laboratory, so that the server and its
+/// Reduces the workbench to the simulator and the laboratory, so that the clients and their
 /// dependencies are not built.
 fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), String> {
-    let manifest = files.get_mut("tenure/Cargo.toml").ok_or("there is no binary")?;
+    let manifest = files.get_mut("workbench/Cargo.toml").ok_or("there is no workbench")?;
     let text = String::from_utf8_lossy(manifest);
-    let (head, _) = text.split_once("[features]").ok_or("the binary has no features")?;
+    let (head, _) = text.split_once("[[test]]").ok_or("the workbench has no tests")?;
     let head = head.replacen("[package]", "[package]\nautobins = false\nautotests = false", 1);
     *manifest =
         format!("{head}{DEPENDENCIES}\n[[bin]]\nname = \"{BINARY}\"\npath = \"src/main.rs\"\n")
             .into();
-    files.insert("tenure/src/main.rs".to_owned(), MAIN.into());
+    files.insert("workbench/src/main.rs".to_owned(), MAIN.into());
     Ok(())
 }
 

@@ -10,8 +10,9 @@ pub(crate) mod table;
 mod tls;
 mod zookeeper;
 
-use std::fs;
+use std::os::fd::IntoRawFd;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use clap::ValueEnum;
 use tokio::signal::unix::{SignalKind, signal};
@@ -34,15 +35,23 @@ pub(crate) fn program(path: &Path) -> Result<PathBuf, String> {
     found.ok_or_else(|| format!("there is no program at {}", path.display()))
 }
 
-/// Returns the Tenure binary to measure: the one at `path`, or else this program.
+/// Returns the Tenure binary to measure: the one at `path`, or else the one beside this program.
 pub(crate) fn tenure_program(path: Option<&Path>) -> Result<PathBuf, String> {
     if let Some(path) = path {
         return program(path);
     }
-    // A build may replace the file during a run, whose rounds must all measure the same program.
-    // The link has this process's id, because `self` would be strace if that starts the member.
-    let link = fs::canonicalize("/proc/self").map(|process| process.join("exe"));
-    Ok(link.unwrap_or_else(|_| tenure_launcher::own_program()))
+    let path = tenure_launcher::sibling_program("tenure").map_err(|error| error.to_string())?;
+    let path = program(&path)?;
+    Ok(pinned(&path).unwrap_or(path))
+}
+
+/// Returns a path that names the file at `path` until this process exits, even if a build replaces
+/// that file. All rounds of a run must measure the same program. Works only on Linux.
+fn pinned(path: &Path) -> io::Result<PathBuf> {
+    // The path has this process's id, because `self` would be strace if that starts the member.
+    let process = fs::canonicalize("/proc/self")?;
+    let descriptor = fs::File::open(path)?.into_raw_fd();
+    Ok(process.join(format!("fd/{descriptor}")))
 }
 
 /// Runs `measure` with a new directory in `data`, until it ends or this process is interrupted.

@@ -32,7 +32,7 @@ pub struct FailoverArguments {
     /// An etcd server to compare with; without it only Tenure is measured
     #[arg(long, value_name = "PATH")]
     etcd_binary: Option<PathBuf>,
-    /// Path of the Tenure binary [default: this program]
+    /// Path of the Tenure binary [default: the installed one]
     #[arg(long, value_name = "PATH")]
     tenure_binary: Option<PathBuf>,
     /// Number of rounds; each one starts and measures every system

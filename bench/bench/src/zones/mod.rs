@@ -75,7 +75,7 @@ pub struct ZonesArguments {
     /// The scenarios to measure [default: all]
     #[arg(value_name = "SCENARIO")]
     scenarios: Vec<Scenario>,
-    /// Path of the Tenure binary [default: this program]
+    /// Path of the Tenure binary [default: the installed one]
     #[arg(long, value_name = "PATH")]
     tenure_binary: Option<PathBuf>,
     /// An etcd server to compare with

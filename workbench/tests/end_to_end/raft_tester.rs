@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-const TENURE: &str = env!("CARGO_BIN_EXE_tenure");
+const WORKBENCH: &str = env!("CARGO_BIN_EXE_tenure-workbench");
 /// Shell functions that write a valid `init_ok`, and an `idle` with more fields.
 const PRELUDE: &str = r#"
 ok() { echo '{"src":"n1","dest":"c0","body":{"type":"init_ok","lockstep":1,"election_timeout":300}}'; }
@@ -13,7 +13,7 @@ idle() { echo '{"src":"n1","dest":"lab","body":{"type":"idle"'"$1"'}}'; }
 "#;
 
 fn tester(directory: &Path, flags: &str, program: &[&str]) -> Command {
-    let mut command = Command::new(TENURE);
+    let mut command = Command::new(WORKBENCH);
     command.current_dir(directory).args(["lab", "test", "--junit", "junit.xml"]);
     command.args(flags.split(' ')).arg("--").args(program);
     command
@@ -30,7 +30,7 @@ fn a_failure_is_reported_and_replayed() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let read = |name: &str| fs::read_to_string(directory.join(name)).unwrap();
-    let program = [TENURE, "lab", "node", "--mistake", "match-own-log"];
+    let program = [WORKBENCH, "lab", "node", "--mistake", "match-own-log"];
     let (status, text) = test(directory, "--seeds 1", &program);
     assert_eq!(status, Some(1), "{text}");
     let replay = "--script raft-reports/replication-1.txt";
@@ -102,7 +102,7 @@ fn no_process_outlives_a_tester_that_is_killed() {
 #[test]
 fn a_starter_overwrites_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    let mut command = Command::new(TENURE);
+    let mut command = Command::new(WORKBENCH);
     command.args(["lab", "starter", "rust"]).arg(directory.path());
     assert!(command.output().unwrap().status.success());
     let file = directory.path().join("src/main.rs");
@@ -120,7 +120,7 @@ fn an_exemption_is_disclosed_and_can_be_forbidden() {
     done"#;
     for (flags, expected) in [("--seeds 1", 0), ("--strict", 1)] {
         let flags = format!("--stage election {flags}");
-        let (status, text) = test(directory.path(), &flags, &["sh", "-c", script, TENURE]);
+        let (status, text) = test(directory.path(), &flags, &["sh", "-c", script, WORKBENCH]);
         assert_eq!(status, Some(expected), "{text}");
         let junit = fs::read_to_string(directory.path().join("junit.xml")).unwrap();
         assert!(junit.contains("declares ordered_links"), "{junit}");

@@ -158,7 +158,7 @@ impl Changes {
 
     /// Returns the shell command that replays `seed` with a trace.
     fn replay(&self, seed: u64) -> String {
-        let mut command = format!("cargo run --release -- sim --seed {seed} --trace");
+        let mut command = format!("cargo sim --seed {seed} --trace");
         match self.mix {
             Mix::Swarm => {}
             Mix::Typical => command += " --mix typical",
@@ -510,18 +510,12 @@ mod tests {
     fn the_replay_command_includes_overrides() {
         let arguments = parse("sim --seeds 5 --members 3 --mix typical").unwrap();
         let replay = arguments.changes.replay(17);
-        assert_eq!(
-            replay,
-            "cargo run --release -- sim --seed 17 --trace --mix typical --members 3"
-        );
+        assert_eq!(replay, "cargo sim --seed 17 --trace --mix typical --members 3");
         let again = parse(replay.split_once("-- ").unwrap().1).unwrap();
         assert!(again.trace_arguments.trace && again.seed == Some(17));
         assert_eq!(again.changes.plan(17).cluster.members, 3);
         let set = parse("sim --seed 4 --set clients=1 --set loss-ppm=0").unwrap().changes.replay(4);
-        assert_eq!(
-            set,
-            "cargo run --release -- sim --seed 4 --trace --set clients=1 --set loss-ppm=0"
-        );
+        assert_eq!(set, "cargo sim --seed 4 --trace --set clients=1 --set loss-ppm=0");
     }
 
     #[test]
