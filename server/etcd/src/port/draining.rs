@@ -1,4 +1,4 @@
-//! Makes gRPC clients leave a member that is [draining](Fitness) (docs/internals/health.md).
+//! Makes gRPC clients leave a member that is [draining](Fitness) (docs/internals/design/health.md).
 //!
 //! A client balances its calls over all its ready connections, whatever errors they return. So a
 //! connection on which a call is refused gets a GOAWAY, and the handshake of the next connection is

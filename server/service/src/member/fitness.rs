@@ -1,5 +1,5 @@
 //! Decides whether this member is fit to serve, and so when it *drains*: steers clients to other
-//! members (docs/internals/health.md).
+//! members (docs/internals/design/health.md).
 //!
 //! A member cannot tell its own isolation from the loss of the quorum, nor whether a client has
 //! other endpoints. So all members may drain at once, and by default draining must be harmless to a
