@@ -1,5 +1,6 @@
 //! Runs a member of a *declared cluster*: the operator declares only the list of members, and the
-//! members bootstrap, add, replace and remove each other to match that list (ADR 46).
+//! members bootstrap, add, replace and remove each other to match that list
+//! (docs/internals/design/identity.md).
 //!
 //! Each process has a supervisor, which runs even while the process has no member. In a loop, the
 //! supervisor reads the [`Declaration`], publishes its own status, reads the status of its peers,

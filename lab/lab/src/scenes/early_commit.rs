@@ -1,4 +1,5 @@
-//! A follower that counts a quorum itself serves writes and reads in one round trip (ADR 57).
+//! A follower that counts a quorum itself serves writes and reads in one round trip
+//! (docs/internals/design/consensus.md).
 
 use crate::recording::{Fact, Recording};
 use crate::scene::Scene;

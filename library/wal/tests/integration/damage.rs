@@ -213,7 +213,7 @@ fn a_segment_that_is_missing_or_shortened_is_noticed() {
         let (disk, _) = small_log();
         disk.remove(&segment(missing)).expect("there");
         // Without its oldest segment a log looks like a compacted log; the caller must compare it
-        // with its checkpoint (ADR 4).
+        // with its checkpoint (docs/internals/design/storage.md).
         assert_eq!(open(&disk).is_err(), is_noticed, "segment {missing}");
     }
     for len in [0, 100, HEADER_BYTES, HEADER_BYTES + 1000] {

@@ -137,7 +137,7 @@ fn segments_keep_their_size_across_a_restart() {
 
 /// When the log first reports a lack of disk space, it still has room for a segment of the maximum
 /// size. That room is for the writes in flight, and for the deletes and compactions that free disk
-/// space (ADR 12).
+/// space (docs/internals/design/storage.md).
 #[test]
 fn a_full_size_segment_is_left_when_the_lack_of_space_is_reported() {
     for appends_before in [0, 20, 50, 100, 200, 300] {

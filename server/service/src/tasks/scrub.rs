@@ -2,7 +2,7 @@
 //! written.
 //!
 //! Members also compare their state hashes continuously
-//! (docs/internals/adr/0024-consistency-check.md). But those hashes are running sums, which do not
+//! (docs/internals/design/storage.md). But those hashes are running sums, which do not
 //! change when a bit of an old value flips.
 
 use std::time::Duration;

@@ -28,7 +28,7 @@ pub struct Alarm {
 pub enum AlarmKind {
     /// The member has no space for more data, so no member executes commands that add data. Raised
     /// by an operator. (A member that detects a full disk itself needs no alarm: see
-    /// docs/internals/adr/0012-a-full-disk.md.)
+    /// docs/internals/design/storage.md.)
     NoSpace,
     /// The data cannot be trusted, so no member executes writes. Raised by an operator, or by the
     /// leader when the members' states differ and no quorum agrees on any state.

@@ -32,7 +32,8 @@ const RECOVERY_TIME: Duration = Duration::from_secs(10);
 const PLACEMENT_TIME: Duration = Duration::from_secs(5);
 /// The time in which thin uplinks forward the puts that were admitted while there was no progress.
 const BACKLOG_TIME: Duration = Duration::from_secs(10);
-/// The time in which messages return to a repaired link, even after repeated failures (ADR 58).
+/// The time in which messages return to a repaired link, even after repeated failures
+/// (docs/internals/design/health.md).
 const DIRECT_LINK_TIME: Duration = Duration::from_secs(90);
 
 /// A fault of the links and its load, with all their random choices.

@@ -37,7 +37,7 @@ pub struct Scenario {
     carries_hints: bool,
     /// Whether the network delivers heartbeats. Without them, only a follower can confirm a read.
     carries_heartbeats: bool,
-    /// Whether leaders allow early commits (ADR 57).
+    /// Whether leaders allow early commits (docs/internals/design/consensus.md).
     pub(super) has_early_commit: bool,
 }
 

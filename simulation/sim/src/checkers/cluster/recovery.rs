@@ -1,6 +1,6 @@
 //! Checks that a member stops, or fails to start, only because of an injected disk error. A full
 //! disk is not a valid cause: members tolerate it, and keep serving reads
-//! (`docs/internals/adr/0012-a-full-disk.md`).
+//! (`docs/internals/design/storage.md`).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Checks that a process that is not a member cannot harm a cluster
-//! (`docs/internals/adr/0013-unknown-peers.md`). While there is a leader, or was one recently, an
+//! (`docs/internals/design/identity.md`). While there is a leader, or was one recently, an
 //! unknown peer's message has no effect. A member that has had no leader for a long time may have
 //! to accept the message, which then raises the member's term by at most a bounded step.
 

@@ -1,7 +1,7 @@
-//! Checks the quota on the size of the state (ADR 12). All members compute the same size at the
-//! same index, and report a lack of space while the size exceeds the quota. A member that knows of
-//! no quorum with space accepts no puts, and puts that were in flight are refused when they are
-//! applied.
+//! Checks the quota on the size of the state (docs/internals/design/storage.md). All members
+//! compute the same size at the same index, and report a lack of space while the size exceeds the
+//! quota. A member that knows of no quorum with space accepts no puts, and puts that were in flight
+//! are refused when they are applied.
 //!
 //! The phases of a run check that deletes and compactions free space: in runs with a quota, a probe
 //! client of the healed majority deletes all keys and compacts the history, and must then be able

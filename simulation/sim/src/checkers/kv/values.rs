@@ -31,7 +31,8 @@ pub(crate) struct Values {
 /// The state of a member whose unsaved values may exceed the bound.
 #[derive(Clone, Copy, Debug)]
 enum Backlog {
-    /// The last checkpoint has failed. Apply does not wait for the retry (ADR 12).
+    /// The last checkpoint has failed. Apply does not wait for the retry
+    /// (docs/internals/design/storage.md).
     Growing,
     /// The values will be saved, and the bound applies again once they are below the limit. Until
     /// then one more entry may be applied, because a checkpoint needs a new entry.

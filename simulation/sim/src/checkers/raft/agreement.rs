@@ -30,7 +30,7 @@ use crate::observation::Observation;
 use crate::rule::Rule;
 
 /// The maximum amount by which a member's term rises on a message from a server that it does not
-/// know as a member (docs/internals/adr/0013-unknown-peers.md).
+/// know as a member (docs/internals/design/identity.md).
 const UNKNOWN_PEERS_STEP: u64 = 1 << 20;
 
 /// The prefix of a follower's log that is known to match the log of one term's leader, judging by

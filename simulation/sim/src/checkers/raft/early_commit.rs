@@ -1,4 +1,5 @@
-//! Early commit (ADR 57): the limits on a follower that is the first to commit an entry.
+//! Early commit (docs/internals/design/consensus.md): the limits on a follower that is the first to
+//! commit an entry.
 //!
 //! The leader's reads cover only the entries that it has announced, and the leader alone decides
 //! when a configuration is committed. A client rarely notices a violation, so the rules themselves
