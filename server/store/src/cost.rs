@@ -1,5 +1,5 @@
 //! The cost model: the price of a command of either protocol, for admission control and write
-//! rates. `docs/internals/admission.md` describes its use.
+//! rates. `docs/internals/design/admission.md` describes its use.
 //!
 //! A command uses three shared resources: the log, the thread that applies entries, and the space
 //! of the state. Each is measured in bytes, and a command is charged for the one of which it uses

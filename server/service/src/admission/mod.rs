@@ -1,4 +1,4 @@
-//! Admission control and backpressure, in five mechanisms (`docs/internals/admission.md`):
+//! Admission control and backpressure, in five mechanisms (`docs/internals/design/admission.md`):
 //!
 //! - [`connections`] chooses the connection to evict when the [`fd_budget`] is used up;
 //! - [`memory_budget`] counts the memory that is held for each client;

@@ -1,5 +1,5 @@
 //! The path of a write through the service: validation, authorization, admission control and the
-//! proposal. `docs/internals/admission.md` explains the order.
+//! proposal. `docs/internals/design/admission.md` explains the order.
 
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -169,7 +169,7 @@ fn charges(
     let mut entry = Vec::new();
     command.encode(&mut entry);
     let read_bytes = file.read_bytes.load(Ordering::Relaxed);
-    // These are the weights of `docs/internals/admission.md`.
+    // These are the weights of `docs/internals/design/admission.md`.
     let apply_bytes = 128 * (operations + count_changes(store)) + 8 * visits + read_bytes / 2;
     let added_bytes = store.size_bytes().saturating_sub(before.size_bytes());
     let work = apply_bytes.max(added_bytes).max(entry.len() as u64);
