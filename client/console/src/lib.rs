@@ -7,7 +7,8 @@
 //!
 //! Anyone who can use the console has the permissions of its user, so access to localhost is not
 //! enough: each call must contain a secret. The secret is in the fragment of the printed URL, after
-//! the `#`, so it never appears in the request for the page, nor in a log (ADR 29).
+//! the `#`, so it never appears in the request for the page, nor in a log
+//! (`docs/internals/design/front-ends.md`).
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -8,7 +8,7 @@
 //! and errors say what to do next.
 //!
 //! This crate does not depend on the server, so a change to the server does not rebuild it. It is
-//! compiled for size (ADR 34).
+//! compiled for size (`docs/internals/design/builds.md`).
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

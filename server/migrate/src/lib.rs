@@ -1,4 +1,4 @@
-//! Migration from etcd and back (ADR 41).
+//! Migration from etcd and back (`docs/internals/design/migration.md`).
 //!
 //! A Tenure member continues etcd's log, with the same indexes and terms. The modules, from the
 //! bottom up:

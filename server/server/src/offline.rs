@@ -10,7 +10,8 @@ use tenure_runtime::{NodeId, StartError};
 
 use crate::config::Config;
 
-/// The future of an operation, boxed so that it is compiled in this crate (ADR 34).
+/// The future of an operation, boxed so that it is compiled in this crate
+/// (`docs/internals/design/builds.md`).
 type Operation<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + 'a>>;
 
 /// Bootstraps or joins a cluster as a start with `config` would, but does not run the

@@ -65,7 +65,8 @@ pub fn serve_with(
     on_start: Option<OnStart>,
 ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>>>> {
     // An `async fn` is compiled in the crate that polls it, together with all that it spawns.
-    // Boxing makes the server compile once, here, at this crate's optimization level (ADR 34).
+    // Boxing makes the server compile once, here, at this crate's optimization level
+    // (`docs/internals/design/builds.md`).
     Box::pin(run(config, shutdown, on_phase, on_log_level, on_start))
 }
 

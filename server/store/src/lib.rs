@@ -6,7 +6,7 @@
 //! [`Snapshot`], which is very cheap to take and never blocks `apply`.
 //!
 //! While a snapshot exists, the next writes copy what they change
-//! (`docs/internals/adr/0003-in-memory-map.md`), so take one when a reader waits rather than after
+//! (`docs/internals/design/store.md`), so take one when a reader waits rather than after
 //! every batch. A compaction is done at once, in one pass over the history; [`Store::take_garbage`]
 //! returns the memory to be freed, which can be dropped on another thread.
 //!

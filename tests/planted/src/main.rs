@@ -1,7 +1,7 @@
 //! Plants known faults in a copy of the tree, and checks that the simulator detects each of them.
 //!
 //! The copy is built once, with each fault behind its own run-time switch
-//! (docs/internals/adr/0009-planted-faults.md). The program exits with 1 if a fault no longer
+//! (docs/internals/design/testing.md). The program exits with 1 if a fault no longer
 //! applies to the source, if the rule that it names does not find it while all other rules are off,
 //! if a rule has no fault, or if a checker fails while no fault is enabled.
 

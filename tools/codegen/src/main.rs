@@ -1,6 +1,7 @@
 //! Compiles the .proto files of the crates `api` and `peer` into their `src/generated` directories.
-//! The generated code is checked in, so that no build has to compile a code generator first (ADR
-//! 34). With `--check`, the program writes nothing, and fails if a file is out of date.
+//! The generated code is checked in, so that no build has to compile a code generator first
+//! (`docs/internals/design/builds.md`). With `--check`, the program writes nothing, and fails if a
+//! file is out of date.
 
 use std::path::Path;
 use std::process::ExitCode;

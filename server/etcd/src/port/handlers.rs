@@ -2,7 +2,7 @@
 //!
 //! tonic's generated servers instantiate its codecs, streams and bodies for the message types of
 //! every method. Here a message stays in encoded form until its handler needs it, so that this
-//! generic code is compiled only once (ADR 34).
+//! generic code is compiled only once (`docs/internals/design/builds.md`).
 //!
 //! The handlers are inherent methods, and do not implement tonic's generated traits. With the
 //! lifetime bounds that `async_trait` adds, the compiler proves again for every method that all the

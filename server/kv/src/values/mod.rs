@@ -1,4 +1,5 @@
-//! Stores large values in files that are part of the checkpoints (ADR 39).
+//! Stores large values in files that are part of the checkpoints
+//! (`docs/internals/design/store.md`).
 //!
 //! Reading order: `file`, `table`, `compression` and `writer` (one file), `file_set` (the files
 //! of a checkpoint), `storage` (when files are written, merged and removed), `repair`, `salvage`,

@@ -3,7 +3,7 @@
 //!
 //! With these entries, a member that is slightly behind can catch up on its own database. A
 //! snapshot would make its state a copy, which does not count as an independent witness when the
-//! members compare their states (ADR 43).
+//! members compare their states (`docs/internals/design/migration.md`).
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! One record for each request of any protocol, and everything that is fed from it (ADR 65).
+//! One record for each request of any protocol, and everything that is fed from it
+//! (`docs/internals/design/front-ends.md`).
 //!
 //! A front end begins a [`Recording`] when a request arrives. The service [notes](note) the keys,
 //! the revision and the times while it serves the request. When the recording ends, the

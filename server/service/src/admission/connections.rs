@@ -31,7 +31,7 @@ const KEEPALIVE_PROBES: u32 = 9;
 /// (`TCP_NOTSENT_LOWAT`).
 ///
 /// Without it, the kernel would copy megabytes for each slow client, outside the memory budget,
-/// even if the responses share their bytes (ADR 48).
+/// even if the responses share their bytes (`docs/internals/design/front-ends.md`).
 #[cfg(target_os = "linux")]
 const MAX_UNSENT_BYTES: u32 = 32 << 10;
 /// At the connection limit, the time to wait for an evicted connection to close before another

@@ -1,4 +1,5 @@
-//! Keeps sending progress notifications to a stream that keeps asking for them (ADR 64).
+//! Keeps sending progress notifications to a stream that keeps asking for them
+//! (`docs/internals/design/store.md`).
 //!
 //! For a consistent read, kube-apiserver waits until its cache has reached the current revision. If
 //! another resource was written last, only a progress notification tells it so, and it requests one

@@ -361,8 +361,8 @@ impl Server {
     }
 
     /// Closes the connections while the member drains, so that their clients move to other members.
-    /// They stay open if a quorum responds but commits nothing, as when the disks stall (ADR 44).
-    /// Read-only connections always stay open.
+    /// They stay open if a quorum responds but commits nothing, as when the disks stall
+    /// (`docs/internals/design/zookeeper.md`). Read-only connections always stay open.
     pub(super) async fn drain(self: Arc<Self>) {
         loop {
             self.service.fitness().becomes_unfit().await;

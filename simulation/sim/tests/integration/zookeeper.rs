@@ -22,7 +22,8 @@ fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     (plan.cluster.members, plan.faults_us, plan.clients.count, plan.zookeeper_clients) =
         (3, 2 * LASTS_US, 0, 0);
     plan.rules_off.push(Rule::Calm);
-    // An operator's transfer to a stalled member delays renewals by an election timeout (ADR 44).
+    // An operator's transfer to a stalled member delays renewals by an election timeout
+    // (`docs/internals/design/zookeeper.md`).
     plan.cluster.faults.transfer_us = None;
     // Some calm plans take two seconds to apply a command, which alone can delay a ping too long.
     plan.cluster.mean_apply_us = 0;

@@ -1,7 +1,8 @@
 //! Distributed tracing: etcd's flags, and the export of spans over OTLP.
 //!
-//! A request is sampled when it has ended, and its spans are made from its record (ADR 65). Every
-//! build has the flags, but only one with the feature `otlp` has the exporter.
+//! A request is sampled when it has ended, and its spans are made from its record
+//! (`docs/internals/design/front-ends.md`). Every build has the flags, but only one with the
+//! feature `otlp` has the exporter.
 
 #[cfg(feature = "otlp")]
 mod exporter;

@@ -1,4 +1,5 @@
-//! Aligns the pings of idle sessions in time, so that their entries share one disk write (ADR 64).
+//! Aligns the pings of idle sessions in time, so that their entries share one disk write
+//! (`docs/internals/design/zookeeper.md`).
 //!
 //! A client pings after a third of its session timeout, and waits another third for the response.
 //! An eighth of that wait is spent here.

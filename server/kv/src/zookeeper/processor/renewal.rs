@@ -1,4 +1,5 @@
-//! Renews sessions while the disks stall, so that pings and reads still get a response (ADR 44).
+//! Renews sessions while the disks stall, so that pings and reads still get a response
+//! (`docs/internals/design/zookeeper.md`).
 
 use tenure_raft::Time;
 use tenure_store::znodes::{TreeCommand, grace_us};

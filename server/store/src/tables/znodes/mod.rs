@@ -3,7 +3,7 @@
 //! The table shares nothing with the keys. It numbers its own transactions with *zxids*: as in
 //! ZooKeeper, every write consumes a zxid, even a failed write, and one entry of the log may have
 //! many. Applying a [`TreeCommand`] yields an [`Outcome`], from which a member makes responses and
-//! watch events (ADR 42).
+//! watch events (`docs/internals/design/zookeeper.md`).
 //!
 //! Reading order: `node`, `acl` and `access` (the data), `command` and `outcome` (the interface),
 //! `tree`, `index` and `quota` (the table), `writes` and `sessions` (how commands are applied),

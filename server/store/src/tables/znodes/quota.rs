@@ -4,7 +4,8 @@
 //! `/zookeeper/quota/PATH`. A znode counts towards the innermost quota at or above its path.
 //!
 //! The usage is derived from the znodes, like any other index: it is in no hash and no checkpoint,
-//! and the data of `zookeeper_stats` is computed when a client reads it (ADR 56).
+//! and the data of `zookeeper_stats` is computed when a client reads it
+//! (`docs/internals/design/zookeeper.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

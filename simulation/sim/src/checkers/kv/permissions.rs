@@ -1,6 +1,6 @@
 //! Checks that no client reads or writes what the committed users and roles forbid, and that no
-//! permitted request is refused (ADR 19). A write is authorized by the state before its entry, and
-//! a read by the state from which it is served, on any member.
+//! permitted request is refused (`docs/internals/design/front-ends.md`). A write is authorized by
+//! the state before its entry, and a read by the state from which it is served, on any member.
 //!
 //! The checkers of operations and of watches verify that a refused write has no effect: their model
 //! executes only authorized entries.

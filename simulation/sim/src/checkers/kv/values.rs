@@ -1,5 +1,6 @@
-//! Checks values on disk (ADR 39): every record's value is readable after each crash, snapshot and
-//! removal of files, and the size of the unsaved values stays within its bound.
+//! Checks values on disk (`docs/internals/design/store.md`): every record's value is readable after
+//! each crash, snapshot and removal of files, and the size of the unsaved values stays within its
+//! bound.
 //!
 //! The store itself asserts that the event loop never reads from a disk. The checks of state hashes
 //! and of responses show that thresholds, caches and failed reads change no result.

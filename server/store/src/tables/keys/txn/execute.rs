@@ -24,7 +24,7 @@ use crate::{
 /// The maximum number of keys that all comparisons of a writing transaction together may examine.
 ///
 /// All members execute the comparisons in the apply loop, where they delay everything else
-/// (`docs/internals/adr/0014-transaction-responses.md`). A comparison ends with the first key for
+/// (`docs/internals/design/store.md`). A comparison ends with the first key for
 /// which it does not hold. A comparison of values counts each [`LARGE_VALUE_BYTES`] as another key.
 pub const MAX_COMPARED_KEYS: usize = 1 << 20;
 
