@@ -1,27 +1,27 @@
-// The ring view: the members on a circle, the links between them, and the messages in flight.
+// The ring view: the members on a circle, and the links between them.
 
 import { set, svg } from './dom.js';
-import { glyph } from './glyphs.js';
-import { termOf } from './recording.js';
-import { termClass } from './theme.js';
+import { termClass, termOf } from './theme.js';
 
 /**
- * @typedef {import('./player.js').Player} Player
- * @typedef {import('./recording.js').Recording} Recording
- * @typedef {import('./recording.js').Flight} Flight
- * @typedef {import('./recording.js').Request} Request
+ * @typedef {{id: number, name?: string, health: string, role: string, does?: string, term: number, timer: number[]}} State
+ *
+ * @typedef {object} Run
+ * @property {number} machines
+ * @property {string} termName
+ * @property {(machine: number, t: number) => State} stateAt
+ * @property {(t: number) => Set<string>} cutsAt
+ *
+ * @typedef {object} Player The run that a ring shows, with the current time and selection.
+ * @property {Run} run
+ * @property {number} t
+ * @property {any} selection
+ * @property {(selection: any) => void} select
+ *
  * @typedef {{x: number, y: number}} Point
  */
 
-const [WIDTH, HEIGHT] = [450, 448];
-/** The offset of a message to the right of its link, which separates the two directions. */
-const ASIDE = 7;
-/** The time for which a response stays visible beside its member, in simulated milliseconds. */
-const LINGER = 25;
-/** The maximum number of client requests that are shown beside one member. */
-const SHOWN_REQUESTS = 2;
-/** The maximum number of messages on the ring. A faulty program may have thousands in flight. */
-const SHOWN_FLIGHTS = 200;
+export const [WIDTH, HEIGHT] = [450, 448];
 
 /** @type {Record<string, string>} */
 const ROLES = { follower: 'follower', precandidate: 'pre-candidate', candidate: 'candidate', leader: 'leader' };
@@ -29,7 +29,7 @@ const MARKS = { violator: 'broke the rule', involved: 'involved in the violation
 
 /**
  * Returns a short label for a member's role, or for its status if it is down or paused.
- * @param {import('./recording.js').State} state
+ * @param {State} state
  */
 export function roleOf(state) {
   if (state.health !== 'up') return state.health;
@@ -45,7 +45,7 @@ export function roleOf(state) {
  * @param {number} part
  * @param {number} [aside]
  */
-function between(from, to, part, aside = 0) {
+export function between(from, to, part, aside = 0) {
   const [dx, dy] = [to.x - from.x, to.y - from.y];
   const long = Math.hypot(dx, dy) || 1;
   return { x: from.x + dx * part - (dy / long) * aside, y: from.y + dy * part + (dx / long) * aside };
@@ -67,16 +67,8 @@ export class Ring {
     this.places = Array.from({ length: machines }, (_, machine) => at(machine, machines === 1 ? 0 : far));
     this.links = this.makeLinks();
     this.members = this.places.map((place, machine) => this.makeMember(place, machine));
-    this.flying = svg('g', { class: 'flying' });
-    this.clients = svg('g', { class: 'clients', 'aria-hidden': 'true' });
-    /** A fingerprint of the displayed client requests. They are redrawn only when it changes. */
-    this.requestKey = '';
-    /** The element of each displayed message. @type {Map<Flight, SVGElement>} */
-    this.shown = new Map();
-    /** Unused message elements by kind, kept for reuse. @type {Map<string, SVGElement[]>} */
-    this.spare = new Map();
     this.element = svg('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, class: 'ring', role: 'group', 'aria-label': 'The members' },
-      svg('g', { class: 'links' }, ...this.links.map((link) => link.element)), this.clients, svg('g', {}, ...this.members.map((member) => member.element)), this.flying);
+      svg('g', { class: 'links' }, ...this.links.map((link) => link.element)), svg('g', {}, ...this.members.map((member) => member.element)));
   }
 
   makeLinks() {
@@ -113,6 +105,15 @@ export class Ring {
     return { element, clock, name, role, term };
   }
 
+  /**
+   * Returns a member's part in a violation, if it has one. A subclass may override this.
+   * @param {number} machine
+   * @returns {keyof typeof MARKS | undefined}
+   */
+  markOf(machine) {
+    return undefined;
+  }
+
   draw() {
     const { run, t, selection } = this.player;
     this.members.forEach((member, machine) => {
@@ -121,7 +122,7 @@ export class Ring {
       const left = state.health === 'up' && ends > began ? Math.max(0, Math.min(1, (ends - t) / (ends - began))) : 0;
       const name = state.name ?? `n${state.id || machine + 1}`;
       const isChosen = selection !== null && 'machine' in selection && selection.machine === machine;
-      const mark = t >= run.verdict?.t && this.player.marks.machines.get(machine);
+      const mark = this.markOf(machine);
       set(member.element, {
         class: `member ${termClass(state.term)} ${state.health} ${state.role}${isChosen ? ' chosen' : ''}${mark ? ` ${mark}` : ''}`,
         'aria-label': `${name} ${roleOf(state)}, ${termOf(run, state)}${mark ? `, ${MARKS[mark]}` : ''}`,
@@ -141,86 +142,6 @@ export class Ring {
       set(bars[0], { visibility: back ? 'visible' : 'hidden' });
       set(bars[1], { visibility: forth ? 'visible' : 'hidden' });
     }
-    this.drawFlights();
-    this.drawRequests();
-  }
-
-  drawFlights() {
-    const { run, t, selection } = this.player;
-    const flights = run.flightsAt(t).slice(-SHOWN_FLIGHTS);
-    const now = new Set(flights);
-    for (const [flight, element] of this.shown) {
-      if (now.has(flight)) continue;
-      element.remove();
-      this.shown.delete(flight);
-      const spare = this.spare.get(flight.kind) ?? [];
-      this.spare.set(flight.kind, [...spare, element]);
-    }
-    for (const flight of flights) {
-      const element = this.shown.get(flight) ?? this.launch(flight);
-      const part = (t - flight.left) / (flight.end - flight.left || 1);
-      const [from, to] = [this.places[flight.from], this.places[flight.to]];
-      const edge = (this.radius + 6) / (Math.hypot(to.x - from.x, to.y - from.y) || 1);
-      // A lost message travels only half of the way.
-      const { x, y } = between(from, to, edge + (1 - 2 * edge) * (flight.isLost ? part / 2 : part), ASIDE);
-      const isChosen = selection !== null && 'flight' in selection && selection.flight === flight;
-      set(element, {
-        transform: `translate(${x.toFixed(1)} ${y.toFixed(1)})`,
-        class: `flight ${termClass(flight.term)}${flight.isLost ? ' lost' : ''}${isChosen ? ' chosen' : ''}`,
-        opacity: flight.isLost ? (1 - part).toFixed(2) : 1,
-      });
-    }
-  }
-
-  /**
-   * Adds the element of a message to the ring, and reuses a spare element if there is one.
-   * @param {Flight} flight
-   */
-  launch(flight) {
-    const element = this.spare.get(flight.kind)?.pop() ?? glyph(flight.kind);
-    if (!element.firstChild?.classList.contains('touch')) element.prepend(svg('circle', { r: 14, class: 'touch' }));
-    const choose = () => this.player.select({ flight });
-    // A moving message leaves the pointer before a click is complete.
-    element.onpointerdown = element.onclick = choose;
-    element.onkeydown = onEnter(choose);
-    set(element, { role: 'button', tabindex: 0, 'aria-label': `${flight.name ?? flight.kind} from n${flight.from + 1} to n${flight.to + 1}` });
-    this.flying.append(element);
-    this.shown.set(flight, element);
-    return element;
-  }
-
-  /** Draws the client requests outside the ring, each beside the member to which it was sent. */
-  drawRequests() {
-    const { run, t } = this.player;
-    const open = run.requests.filter((request) => request.asked <= t && t < Math.min(request.known, run.length) + LINGER);
-    /** @type {number[]} */
-    const places = [];
-    // The newest come first, because requests that never get a response would hide all others.
-    const texts = open.reverse().flatMap((request) => {
-      const place = (places[request.machine] = (places[request.machine] ?? -1) + 1);
-      return place < SHOWN_REQUESTS ? [this.requestText(request, place)] : [];
-    });
-    const key = texts.map((text) => Object.values(text).join()).join('|');
-    if (key === this.requestKey) return;
-    this.requestKey = key;
-    this.clients.replaceChildren(...texts.map(({ text, ...attributes }) => svg('text', attributes, text)));
-  }
-
-  /**
-   * Returns the text and the attributes of a request's label. `place` is its position among the
-   * labels of its member.
-   * @param {Request} request
-   * @param {number} place
-   */
-  requestText(request, place) {
-    const { t } = this.player;
-    const { x, y } = this.places[request.machine];
-    const isKnown = request.known <= t;
-    // Labels are above the members in the upper half of the ring, and below the other members.
-    const isUpper = y < HEIGHT / 2;
-    const down = isUpper ? y - this.radius - 20 - place * 16 : y + this.radius + 29 + place * 16;
-    const mark = isKnown ? ` → ${request.response.replace(/^(error \d+) .*/, '$1')}` : ' …';
-    return { x: x.toFixed(0), y: down.toFixed(0), class: isKnown ? `known${/^(unknown|not|error)\b/.test(request.response) ? ' failed' : ''}` : 'open', text: request.text + mark };
   }
 }
 
@@ -228,7 +149,7 @@ export class Ring {
  * Returns a key handler that calls `act` for Enter and Space, as a button does.
  * @param {() => void} act
  */
-function onEnter(act) {
+export function onEnter(act) {
   return (/** @type {KeyboardEvent} */ event) => {
     if (event.key !== 'Enter' && event.key !== ' ') return;
     event.preventDefault();

@@ -1,4 +1,4 @@
-// The colours of terms. Views also show a term's number, for users with colour blindness.
+// The colours and labels of terms. Views show both, for users with colour blindness.
 
 /** The number of term colours. Higher terms reuse them. */
 const COLOURS = 6;
@@ -22,3 +22,15 @@ export function colour(name) {
 
 /** Returns the colour of a term, for drawing on a canvas. @param {number} term */
 export const termColour = (term) => colour(termClass(term));
+
+/** Formats a term or an index, which a faulty program may make huge. @param {number} number */
+export const compact = (number) => (number < 1e7 ? String(number) : `…${number > Number.MAX_SAFE_INTEGER ? '' : String(number).slice(-3)}`);
+
+/**
+ * Formats a member's term, such as “term 3”. Returns an empty string if no term applies.
+ * @param {{termName: string}} run
+ * @param {{term: number, does?: string}} state
+ */
+export function termOf(run, { term, does }) {
+  return run.termName && (term || !does) ? run.termName + compact(term) : '';
+}

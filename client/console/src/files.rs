@@ -8,7 +8,7 @@ macro_rules! files {
 }
 
 const FILES: &[(&str, &str)] = files!(
-    "../../../web/": ["lab.css" "dom.js" "glyphs.js" "recording.js" "ring.js" "theme.js"]
+    "../../../web/": ["base.css" "dom.js" "ring.js" "theme.js"]
     "../page/": [
         "console/index.html" "console/console.css" "console/api.js" "console/bytes.js"
         "console/changes.js" "console/claims.js" "console/cluster.js" "console/dialog.js"
@@ -48,6 +48,15 @@ mod tests {
                 let file = beside.or_else(|| import.strip_prefix("../").map(str::to_owned));
                 assert!(file.is_none_or(|file| find(&file).is_some()), "{name} imports {import}");
             }
+        }
+    }
+
+    #[test]
+    fn every_stylesheet_is_served() {
+        let (_, page) = find("").expect("the page");
+        let links = page.split("rel=\"stylesheet\" href=\"").skip(1);
+        for name in links.filter_map(|rest| rest.split('"').next()) {
+            assert!(find(name).is_some(), "{name}");
         }
     }
 }

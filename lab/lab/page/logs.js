@@ -3,8 +3,8 @@
 
 import { html, set } from './dom.js';
 import { NO_MARKS } from './marks.js';
-import { compact, termAt } from './recording.js';
-import { termClass } from './theme.js';
+import { termAt } from './recording.js';
+import { compact, termClass } from './theme.js';
 
 /**
  * @typedef {import('./player.js').Player} Player

@@ -13,11 +13,11 @@ import { Panel } from './panel.js';
 import { Player } from './player.js';
 import { Recording } from './recording.js';
 import { summary } from './report.js';
-import { Ring } from './ring.js';
 import { plays, recorded, source } from './source.js';
 import { Switches } from './switches.js';
 import { Captions, Story } from './text.js';
 import { Timeline } from './timeline.js';
+import { TrafficRing } from './traffic.js';
 import { shadow, Twin } from './twin.js';
 import { Verdict } from './verdict.js';
 
@@ -161,7 +161,7 @@ function open(run, wanted, before = null, other = before?.run ?? null) {
   const parting = its.isCompared ? its.parting?.t : undefined;
   const first = new Lanes(its, undefined, parting);
   const lanes = [first, its.isCompared && other && new Lanes(shadow(its, other), 'Without your last change', parting, first)].filter((view) => view !== false && view !== null);
-  const views = [new Ring(its), guide ?? new Captions(its), new Logs(its), new Changes(its, hands), new Story(its), new Panel(its, hands), new Timeline(its), new Twin(its, beside(its, wanted)), new Verdict(its, branch)];
+  const views = [new TrafficRing(its), guide ?? new Captions(its), new Logs(its), new Changes(its, hands), new Story(its), new Panel(its, hands), new Timeline(its), new Twin(its, beside(its, wanted)), new Verdict(its, branch)];
   its.views = [...views, ...lanes].map((view) => () => view.draw());
   if (!recorded) its.onrest = () => remember(wanted, its.t);
   const [ring, words, logs, changes, story, dock, bar, second, verdict] = views.map((view) => view.element);
@@ -189,7 +189,7 @@ function openReport(run, report) {
   const its = new Player(run);
   player = its;
   its.t = run.verdict?.t ?? 0;
-  const views = [new Verdict(its, null), new Ring(its), new Logs(its), new Story(its), new Output(its, report), new Lanes(its), new Panel(its, null), new Timeline(its)];
+  const views = [new Verdict(its, null), new TrafficRing(its), new Logs(its), new Story(its), new Output(its, report), new Lanes(its), new Panel(its, null), new Timeline(its)];
   its.views = views.map((view) => () => view.draw());
   const [verdict, ring, logs, story, output, lanes, dock, bar] = views.map((view) => view.element);
   document.title = `${run.title} · Tenure`;

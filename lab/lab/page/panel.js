@@ -4,8 +4,8 @@
 // The panel floats above the playback controls, so that opening it does not shift the layout.
 
 import { html } from './dom.js';
-import { termOf } from './recording.js';
 import { roleOf } from './ring.js';
+import { termOf } from './theme.js';
 
 /**
  * @typedef {import('./player.js').Player} Player

@@ -3,7 +3,7 @@
 
 import { html } from './dom.js';
 import { marksOf } from './marks.js';
-import { Ring } from './ring.js';
+import { TrafficRing } from './traffic.js';
 
 /**
  * @typedef {import('./player.js').Player} Player
@@ -25,7 +25,7 @@ export class Twin {
   /** @param {Player} player @param {Other | null} other */
   constructor(player, other) {
     this.player = player;
-    /** @type {Ring | null} */
+    /** @type {TrafficRing | null} */
     this.ring = null;
     this.element = html('section', { class: 'twin', hidden: true, 'aria-label': 'Another run at the same moment' });
     if (other) Promise.resolve(other.run).then((run) => this.show(other.title, run), () => {});
@@ -33,7 +33,7 @@ export class Twin {
 
   /** @param {import('./dom.js').Child[]} title @param {Recording} run */
   show(title, run) {
-    this.ring = new Ring(shadow(this.player, run));
+    this.ring = new TrafficRing(shadow(this.player, run));
     this.element.replaceChildren(html('p', {}, ...title), this.ring.element);
     this.element.hidden = false;
     this.player.draw();

@@ -43,20 +43,22 @@ macro_rules! files {
 }
 
 const INDEX: &str = include_str!("../page/index.html");
-/// The stylesheet link in `index.html`. When the page is exported as a single file, this tag and
-/// the tag `MAIN_SCRIPT` are replaced with inline content.
-const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
+/// The script tag in `index.html`. When the page is exported as a single file, this tag and the
+/// links to the stylesheets are replaced with inline content.
 const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
-const STYLE: &str = include_str!("../../../web/lab.css");
+/// The page's stylesheets: the one that it shares with the console, and its own.
+const STYLES: [PageFile; 2] =
+    files!("text/css; charset=utf-8", "../../../web/": ["base.css"] "../page/": ["lab.css"]);
 /// The page's JavaScript modules: those that it shares with the console, and its own.
-const MODULES: [PageFile; 32] = files!(
+const MODULES: [PageFile; 33] = files!(
     "text/javascript; charset=utf-8",
-    "../../../web/": ["dom.js" "glyphs.js" "recording.js" "ring.js" "theme.js"]
+    "../../../web/": ["dom.js" "ring.js" "theme.js"]
     "../page/": [
         "address.js" "changes.js" "engine.js" "etcdctl.js" "futures.js" "guide.js" "lanes.js"
         "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js" "output.js"
         "report.js" "settings.js" "source.js" "strip.js" "text.js" "switches.js" "timeline.js"
-        "tours.js" "twin.js" "verdict.js" "marks.js" "requests.js"
+        "tours.js" "twin.js" "verdict.js" "marks.js" "requests.js" "glyphs.js" "recording.js"
+        "traffic.js"
     ]
 );
 
@@ -64,12 +66,7 @@ const MODULES: [PageFile; 32] = files!(
 pub fn page_file(name: &str) -> Option<PageFile> {
     match name {
         "" => Some(PageFile { name: "", content_type: "text/html; charset=utf-8", content: INDEX }),
-        "lab.css" => Some(PageFile {
-            name: "lab.css",
-            content_type: "text/css; charset=utf-8",
-            content: STYLE,
-        }),
-        _ => MODULES.into_iter().find(|file| file.name == name),
+        _ => STYLES.into_iter().chain(MODULES).find(|file| file.name == name),
     }
 }
 
@@ -181,7 +178,7 @@ pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
     [page, data("scenes", &catalogue())].into_iter().chain(runs).collect()
 }
 
-/// Returns the HTML page with its stylesheet and modules inlined, and with the markup `more`
+/// Returns the HTML page with its stylesheets and modules inlined, and with the markup `more`
 /// inserted before the main script.
 ///
 /// Browsers do not load module files for a page that was opened from disk, so the modules become
@@ -200,7 +197,12 @@ fn one_file(more: &str) -> String {
         "<script type=\"importmap\">{imports}</script>\n{more}\n\
          <script type=\"module\">import 'lab/main.js'</script>"
     );
-    INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>")).replace(MAIN_SCRIPT, &scripts)
+    let mut page = INDEX.to_owned();
+    for PageFile { name, content, .. } in STYLES {
+        let link = format!("<link rel=\"stylesheet\" href=\"{name}\">");
+        page = page.replace(&link, &format!("<style>{content}</style>"));
+    }
+    page.replace(MAIN_SCRIPT, &scripts)
 }
 
 /// The JSON document that the page receives for a run: the scene's texts, the settings, the

@@ -1,5 +1,5 @@
-// The overview of the cluster: a status headline, warnings, the members on the laboratory's ring,
-// the write rate, and recent events.
+// The overview of the cluster: a status headline, warnings, the members on a ring, the write rate,
+// and recent events.
 
 import { canvas, html, set } from '../dom.js';
 import { Ring } from '../ring.js';
@@ -18,10 +18,7 @@ const LETTERS = 7;
 /** The number of recent events that are shown. */
 const SHOWN = 4;
 
-/**
- * An adapter that presents the live cluster to the laboratory's `Ring`, as a player whose run has a
- * single moment.
- */
+/** An adapter that presents the live cluster to `Ring`, as a run that has a single moment. */
 class Living {
   /** @param {Cluster} cluster @param {(id: string) => void} choose */
   constructor(cluster, choose) {
@@ -31,10 +28,9 @@ class Living {
     /** @type {any} */
     this.selection = null;
     this.run = {
-      machines: cluster.members.length, termName: 'term ', length: 0, requests: [],
+      machines: cluster.members.length, termName: 'term ',
       stateAt: (/** @type {number} */ machine) => stateOf(cluster, cluster.members[machine]),
       cutsAt: () => new Set(brokenLinks(cluster).map(({ a, b }) => `${a}>${b}`)),
-      flightsAt: () => [],
     };
   }
 

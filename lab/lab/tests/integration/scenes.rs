@@ -120,12 +120,13 @@ fn all_page_files_are_served_and_a_recording_is_self_contained() {
     assert!(catalogue().contains("figure-8"));
     let index = page_file("").expect("the page").content;
     assert!(index.contains("src=\"main.js\"") && page_file("main.js").is_some());
+    assert!(index.contains("href=\"base.css\"") && page_file("base.css").is_some());
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("page");
     for file in std::fs::read_dir(page).expect("the page") {
         let name = file.expect("a file").file_name().into_string().expect("text");
         assert!(name == "index.html" || page_file(&name).is_some(), "{name} is served");
     }
     let page = page_with(&order(&[("scene", "first-election")]));
-    assert!(!page.contains("src=") && !page.contains("lab.css"), "nothing is fetched");
+    assert!(!page.contains("src=") && !page.contains("rel=\"stylesheet\""), "nothing is fetched");
     assert!(page.contains("id=\"recorded\">{"));
 }

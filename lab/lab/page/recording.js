@@ -225,18 +225,6 @@ export class Recording {
   }
 }
 
-/** Formats a term or an index, which a faulty program may make huge. @param {number} number */
-export const compact = (number) => (number < 1e7 ? String(number) : `…${number > Number.MAX_SAFE_INTEGER ? '' : String(number).slice(-3)}`);
-
-/**
- * Formats a member's term, such as “term 3”. Returns an empty string if no term applies.
- * @param {Recording} run
- * @param {State} state
- */
-export function termOf(run, { term, does }) {
-  return run.termName && (term || !does) ? run.termName + compact(term) : '';
-}
-
 /**
  * Returns the term of the entry at `index` in a member's log, or 0 if the log does not have it.
  * @param {State} state
