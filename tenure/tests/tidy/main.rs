@@ -18,7 +18,8 @@ const PRODUCTS: [&str; 6] = ["library", "server", "client", "simulation", "lab",
 /// The top-level crates, which build the two executables.
 const BINARIES: [&str; 2] = ["tenure", "workbench"];
 /// Crates that must always give the same result from the same inputs.
-const DETERMINISTIC: [&str; 16] = [
+const DETERMINISTIC: [&str; 17] = [
+    "codec",
     "random",
     "verdicts",
     "raft",
@@ -37,10 +38,11 @@ const DETERMINISTIC: [&str; 16] = [
     "lab-models",
 ];
 /// Crates that are published for other programs.
-const REUSABLE: [&str; 14] = [
+const REUSABLE: [&str; 15] = [
     "api",
     "backup",
     "client",
+    "codec",
     "connection",
     "disk",
     "net",

@@ -1,12 +1,7 @@
 //! The interface between a replica and the state machine that it replicates (paper §2).
 
-mod codec;
 mod context;
 mod files;
-#[cfg(feature = "serde")]
-mod lost_fields;
-#[cfg(feature = "serde")]
-mod msgpack;
 pub(crate) mod receipt;
 pub(crate) mod schema;
 mod session_limits;
@@ -16,16 +11,18 @@ mod state_machine;
 #[cfg(feature = "serde")]
 mod with_serde;
 
-pub use self::codec::Codec;
+pub use tenure_codec::{Codec, Shape};
+#[cfg(feature = "serde")]
+pub use tenure_codec::{load_with_serde, save_with_serde};
+
 pub(crate) use self::context::Effects;
 pub use self::context::{ClusterEvent, Context, Garbage, Notice, StateReplaced};
 pub use self::files::{FileId, FileInfo, SnapshotFiles};
 pub use self::receipt::Receipt;
-pub use self::schema::Shape;
 pub use self::sessions::{SessionId, Sessions};
 pub use self::snapshot::{SnapshotReader, SnapshotWriter, View};
 pub use self::state_machine::{
     Batch, Database, DatabaseMethods, Digest, StateMachine, Transaction,
 };
 #[cfg(feature = "serde")]
-pub use self::with_serde::{load_state, load_with_serde, save_state, save_with_serde};
+pub use self::with_serde::{load_state, save_state};

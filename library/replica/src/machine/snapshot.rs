@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, Read, Write};
 
-use super::schema::Shape;
+use tenure_codec::Shape;
 
 /// A function that writes a snapshot from a database's read transaction: see
 /// [`Database::view`](crate::Database::view).

@@ -21,10 +21,11 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
+use tenure_codec::Shape;
 use tenure_raft::{Entry, EntryId, Index, NodeId, Term};
 
 use crate::identity::{HistoryId, LogDigest};
-use crate::machine::schema::{Schema, Shape};
+use crate::machine::schema::Schema;
 use crate::machine::{SessionId, StateMachine};
 
 /// The maximum length of the lists of removed and of diverged members.

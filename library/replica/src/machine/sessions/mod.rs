@@ -13,10 +13,10 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
+use tenure_codec::Codec;
 use tenure_raft::Index;
 
 pub(crate) use self::table::{Seen, SessionTable};
-use super::codec::Codec;
 use super::session_limits::{SessionLimits, micros};
 
 /// The choice of whether a state machine with the output type `O` has client sessions and

@@ -2,10 +2,10 @@
 
 use std::{fmt, io};
 
+use tenure_codec::Codec;
 use tenure_raft::ClusterTime;
 
 use super::{StateMachine, short_type_name};
-use crate::machine::codec::Codec;
 use crate::machine::context::Context;
 use crate::machine::receipt::Receipt;
 use crate::machine::sessions::Sessions;

@@ -6,13 +6,12 @@ mod database;
 use std::io;
 
 use bytes::Bytes;
+use tenure_codec::{Codec, Shape};
 use tenure_raft::{ClusterTime, Term};
 
 pub use self::database::{Batch, Database, DatabaseMethods, Transaction};
-use super::codec::Codec;
 use super::context::{ClusterEvent, Context};
 use super::files::SnapshotFiles;
-use super::schema::Shape;
 use super::sessions::Sessions;
 use super::snapshot::{SnapshotReader, SnapshotWriter};
 

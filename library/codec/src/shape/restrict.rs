@@ -7,8 +7,8 @@ use rmp::decode::{read_array_len, read_map_len, read_str_from_slice};
 use rmp::encode::{write_array_len, write_map_len};
 
 use super::{DYNAMIC, Shape};
-use crate::machine::msgpack::skip;
-use crate::machine::msgpack::token::Token;
+use crate::msgpack::skip;
+use crate::msgpack::token::Token;
 
 /// A part of an encoded value that the schema of an older release does not describe.
 pub(crate) enum Finding<'a> {

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::machine::Codec;
-use crate::machine::schema::Schema;
+use crate::{Codec, Shape};
 
 #[derive(Serialize, Deserialize, PartialEq)]
 struct Tries<const DEFAULT: u32>(u32);
@@ -41,15 +40,15 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Returns the schema of a state type, as a member reads it from the log.
-fn schema<T: Codec>() -> Schema {
+/// Returns the shape of a state type, as a member reads it from the log.
+fn shape<T: Codec>() -> Shape {
     let mut bytes = Vec::new();
-    Schema { state: T::shape().into(), ..Schema::default() }.encode(&mut bytes);
-    Schema::decode(&mut &bytes[..]).unwrap()
+    T::shape().encode(&mut bytes);
+    Shape::decode(&mut &bytes[..]).unwrap()
 }
 
 fn upgrade<Old: Codec, New: Codec>() -> Result<(), String> {
-    schema::<New>().check_extends(&schema::<Old>(), true)
+    shape::<New>().check_extends(&shape::<Old>(), "Self", true)
 }
 
 fn assert_changed<Old: Codec, New: Codec>(path: &str) {
@@ -107,11 +106,14 @@ fn a_default_variant_must_stay() {
 #[test]
 fn only_a_default_that_can_be_identified_may_be_skipped() {
     type Usual = (Skips<Option<IpAddr>>, Skips<Duration>, Skips<(f64, bool, String, Vec<u8>)>);
-    let usual = schema::<Usual>();
-    usual.check_skipped_defaults().unwrap();
-    assert!(usual.state.children.iter().all(|it| it.children[0].default.unwrap().is_skipped));
-    schema::<Writes<Tries<5000>>>().check_skipped_defaults().unwrap();
-    assert_eq!(schema::<Skips<Tries<5000>>>().check_skipped_defaults().unwrap_err(), "Self.field");
+    let usual = shape::<Usual>();
+    usual.check_skipped_defaults("Self").unwrap();
+    assert!(usual.children.iter().all(|it| it.children[0].default.unwrap().is_skipped));
+    shape::<Writes<Tries<5000>>>().check_skipped_defaults("Self").unwrap();
+    assert_eq!(
+        shape::<Skips<Tries<5000>>>().check_skipped_defaults("Self").unwrap_err(),
+        "Self.field"
+    );
 }
 
 #[test]
@@ -138,15 +140,9 @@ fn a_field_of_a_patch_may_be_skipped_when_it_is_absent() {
         #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
         field: Option<u8>,
     }
-    schema::<(Patch, Skips<Update>)>().check_skipped_defaults().unwrap();
+    shape::<(Patch, Skips<Update>)>().check_skipped_defaults("Self").unwrap();
     assert_changed::<Patch, Skips<u8>>("Self.field");
     assert_changed::<Skips<Update>, Skips<Option<u8>>>("Self.field");
-}
-
-#[test]
-fn only_skipped_defaults_are_part_of_the_hash() {
-    assert_eq!(schema::<Writes<Tries<3>>>().hash(), schema::<Writes<Tries<5000>>>().hash());
-    assert_ne!(schema::<Skips<Tries<3>>>().hash(), schema::<Skips<Tries<5>>>().hash());
 }
 
 #[test]
@@ -189,7 +185,7 @@ fn a_default_is_identified_though_a_part_of_it_varies() {
     upgrade::<Skips<Writes<u32>>, Writes<Varying>>().unwrap();
     upgrade::<Skips<(u8, Writes<u32>)>, Writes<(u8, Varying)>>().unwrap();
     assert_changed::<Skips<Requires<u32>>, Writes<Requires<Tries<5>>>>("Self.field");
-    assert!(schema::<Writes<Opaque>>().state.children[0].default.is_some());
+    assert!(shape::<Writes<Opaque>>().children[0].default.is_some());
 }
 
 #[test]

@@ -18,8 +18,8 @@ use rmp::Marker;
 use rmp::decode::{read_array_len, read_map_len, read_str_from_slice};
 
 use super::msgpack::skip;
-use super::schema::Shape;
-use super::schema::restrict::{Finding, restrict};
+use super::shape::Shape;
+use super::shape::restrict::{Finding, restrict};
 
 /// The first fields of an encoded value that were lost in decoding, because the Rust type has no
 /// such fields.

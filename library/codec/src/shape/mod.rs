@@ -1,9 +1,8 @@
-//! Schemas, which describe the command and state types of a release as far as serde reveals them.
+//! Shapes, which describe a type as far as serde reveals it.
 //!
-//! The entry that raises the cluster's feature level carries the schema of that level. A newer
-//! release compares its own schema with the cluster's when it starts, and omits from commands and
-//! snapshots the fields that the cluster's schema lacks (`restrict`). A release therefore needs no
-//! copy of the previous release's types.
+//! A newer release compares the shapes of its types with those of an older release, and omits from
+//! its values the fields that the older shapes lack (`restrict`). A release therefore needs no copy
+//! of the previous release's types.
 //!
 //! ```text
 //! node  = flags:1 length:1 name length:1 kind [default:4] count:2 node…    little endian
@@ -23,15 +22,7 @@ mod samples;
 pub(crate) mod trace;
 mod validation;
 
-use std::num::NonZeroU32;
-use std::sync::Arc;
-
 use bytes::{Buf, BufMut};
-
-use super::session_limits::SessionLimits;
-
-/// The first byte of a schema whose sessions have limits. Without limits it is 1.
-const HAS_LIMITS: u8 = 2;
 
 /// The maximum nesting depth to which the structure of a serde type is recorded.
 const MAX_DEPTH: usize = 32;
@@ -86,91 +77,9 @@ struct FieldDefault {
     is_skipped: bool,
 }
 
-/// The command and state types that the members of a feature level can decode. The shape of a type
-/// that is encoded by hand is unknown.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Schema {
-    pub(crate) command: Arc<Shape>,
-    pub(crate) state: Arc<Shape>,
-    pub(crate) has_sessions: bool,
-    /// `None` without sessions, and in a level that version 0.1 has set.
-    pub(crate) session_limits: Option<SessionLimits>,
-}
-
-impl Schema {
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.command.is_known() && !self.state.is_known() && !self.has_sessions
-    }
-
-    /// Returns a checksum of the schema, which distinguishes releases of the same feature level.
-    /// Returns `None` for an empty schema.
-    ///
-    /// Defaults count only if they are skipped. The others may come from a clock or from the
-    /// environment, and so differ between the processes of one release.
-    pub(crate) fn hash(&self) -> Option<NonZeroU32> {
-        let mut bytes = Vec::new();
-        let mut schema = self.clone();
-        Arc::make_mut(&mut schema.command).retain_skipped_defaults();
-        Arc::make_mut(&mut schema.state).retain_skipped_defaults();
-        schema.encode(&mut bytes);
-        (!self.is_empty()).then(|| NonZeroU32::MIN | crc32c::crc32c(&bytes))
-    }
-
-    /// Checks that a release with this schema can run in a cluster whose schema is `older`. Only a
-    /// release with a higher feature level may add anything. The error describes the first
-    /// violation.
-    pub(crate) fn check_extends(
-        &self,
-        older: &Schema,
-        is_higher_level: bool,
-    ) -> Result<(), String> {
-        match (older.has_sessions, self.has_sessions) {
-            (true, false) => return Err("sessions were removed".to_owned()),
-            (false, true) if !is_higher_level => {
-                return Err("sessions are new: raise FEATURE_LEVEL".to_owned());
-            }
-            _ => {}
-        }
-        if older.session_limits.is_some_and(|it| Some(it) != self.session_limits)
-            && !is_higher_level
-        {
-            return Err("the limits of sessions have changed: raise FEATURE_LEVEL".to_owned());
-        }
-        self.command.check_extends(&older.command, "Command", is_higher_level)?;
-        self.state.check_extends(&older.state, "Self", is_higher_level)
-    }
-
-    /// Checks that every skipped default could be identified, so that a later release can be
-    /// compared with it. The error is the path of a field.
-    pub(crate) fn check_skipped_defaults(&self) -> Result<(), String> {
-        self.command.check_skipped_defaults("Command")?;
-        self.state.check_skipped_defaults("Self")
-    }
-
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.push(if self.session_limits.is_some() { HAS_LIMITS } else { self.has_sessions.into() });
-        if let Some(limits) = self.session_limits {
-            limits.encode(out);
-        }
-        self.command.encode(out);
-        self.state.encode(out);
-    }
-
-    pub(crate) fn decode(input: &mut &[u8]) -> Option<Schema> {
-        let sessions = input.try_get_u8().ok()?;
-        let session_limits =
-            if sessions == HAS_LIMITS { Some(SessionLimits::decode(input)?) } else { None };
-        Some(Schema {
-            command: Shape::decode(input, 0)?.into(),
-            state: Shape::decode(input, 0)?.into(),
-            has_sessions: sessions != 0,
-            session_limits,
-        })
-    }
-}
-
 impl Shape {
-    pub(crate) fn is_known(&self) -> bool {
+    /// Whether the structure is known, which it is not for a type that is encoded by hand.
+    pub fn is_known(&self) -> bool {
         !self.kind.is_empty()
     }
 
@@ -181,7 +90,7 @@ impl Shape {
 
     /// Returns the paths of all types within this one whose fields, variants or valid values are
     /// unknown. `path` is the path of this type, such as `Command::Put`.
-    pub(crate) fn opaque_paths(&self, path: &str) -> Vec<String> {
+    pub fn opaque_paths(&self, path: &str) -> Vec<String> {
         if self.is_opaque() {
             return vec![path.to_owned()];
         }
@@ -203,12 +112,15 @@ impl Shape {
         }
     }
 
-    fn retain_skipped_defaults(&mut self) {
+    /// Removes the defaults of all fields that are always written.
+    pub fn retain_skipped_defaults(&mut self) {
         self.default = self.default.filter(|default| default.is_skipped);
         self.children.iter_mut().for_each(Shape::retain_skipped_defaults);
     }
 
-    fn check_skipped_defaults(&self, path: &str) -> Result<(), String> {
+    /// Checks that every skipped default could be identified, so that a later release can be
+    /// compared with it. `path` is the path of this type, and the error is the path of a field.
+    pub fn check_skipped_defaults(&self, path: &str) -> Result<(), String> {
         if let Some(FieldDefault { checksum: None, is_skipped: true }) = self.default {
             return Err(path.to_owned());
         }
@@ -249,7 +161,9 @@ impl Shape {
         }
     }
 
-    fn check_extends(
+    /// Checks that this type can replace `older`. Only a release with a higher feature level may
+    /// add anything. `path` is the path of this type, and the error describes the first violation.
+    pub fn check_extends(
         &self,
         older: &Shape,
         path: &str,
@@ -304,7 +218,8 @@ impl Shape {
         Ok(())
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    /// Appends the encoding of the shape to `out`.
+    pub fn encode(&self, out: &mut Vec<u8>) {
         let checksum = self.default.and_then(|default| default.checksum);
         let is_skipped = self.default.is_some_and(|default| default.is_skipped);
         out.push(
@@ -328,7 +243,12 @@ impl Shape {
         }
     }
 
-    fn decode(input: &mut &[u8], depth: usize) -> Option<Shape> {
+    /// Decodes a shape from the start of `input`. Returns `None` if the input is malformed.
+    pub fn decode(input: &mut &[u8]) -> Option<Shape> {
+        Shape::decode_node(input, 0)
+    }
+
+    fn decode_node(input: &mut &[u8], depth: usize) -> Option<Shape> {
         let flags = input.try_get_u8().ok()?;
         if depth > MAX_DEPTH {
             return None;
@@ -343,7 +263,7 @@ impl Shape {
         let default =
             (flags & 4 != 0).then_some(FieldDefault { checksum, is_skipped: flags & 8 != 0 });
         let children = (0..input.try_get_u16_le().ok()?)
-            .map(|_| Shape::decode(input, depth + 1))
+            .map(|_| Shape::decode_node(input, depth + 1))
             .collect::<Option<_>>()?;
         Some(Shape {
             name,

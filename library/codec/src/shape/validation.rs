@@ -36,7 +36,8 @@ impl Shape {
 
     /// Returns this shape, in which each string type with a format is marked as opaque if it has
     /// other formats in `newer`.
-    pub(crate) fn with_changed_formats_opaque(&self, newer: &Shape) -> Cow<'_, Shape> {
+    #[must_use]
+    pub fn with_changed_formats_opaque(&self, newer: &Shape) -> Cow<'_, Shape> {
         let mut shape = Cow::Borrowed(self);
         if self.kind.starts_with(STRING_OF) && self.differs_in_validation(newer) {
             shape.to_mut().kind = format!("{CHECKED} string");

@@ -16,8 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{COMMAND_DEPTH, MAX_DEPTH};
-use crate::machine::{Codec, load_state, load_with_serde, save_state, save_with_serde};
-use crate::{Context, SnapshotWriter, StateMachine};
+use crate::{Codec, decode_state, encode_state, load_with_serde, save_with_serde};
 
 /// Derives the traits that the tests need for each of the types.
 macro_rules! types {
@@ -85,16 +84,6 @@ fn without_length<S: Serializer>(values: &[Value], serializer: S) -> Result<S::O
     serializer.collect_seq(std::iter::from_fn(|| values.next()))
 }
 
-impl<T: Data> StateMachine for Machine<T> {
-    type Command = ();
-    type Output = ();
-    type Event = ();
-
-    fn apply(&mut self, _: &mut Context, (): &()) {}
-
-    crate::serde_snapshots!();
-}
-
 fn encoded(value: &impl Data) -> io::Result<Bytes> {
     let mut bytes = Vec::new();
     value.encode(&mut bytes)?;
@@ -102,9 +91,8 @@ fn encoded(value: &impl Data) -> io::Result<Bytes> {
 }
 
 fn through_snapshot<T: Data>(value: &T) -> io::Result<T> {
-    let mut bytes = Vec::new();
-    save_state(&Machine(value.clone()), &mut SnapshotWriter::new(&mut bytes, 1))?;
-    Ok(load_state::<Machine<T>>(&mut &bytes[..]).expect("a written snapshot loads").0)
+    let bytes = encode_state(&Machine(value.clone()), 1, None)?;
+    Ok(decode_state::<Machine<T>>(&bytes, 1).expect("a written snapshot loads").0)
 }
 
 fn assert_survives<T: Data>(value: &T) {

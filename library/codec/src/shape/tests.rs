@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::machine::Codec;
+use crate::Codec;
 
 /// Defines a module with the types of a release. The arguments are the extra fields of `Job` and
 /// the extra variants of `Command`.
@@ -41,41 +41,36 @@ release!(optional { note: Option<String> } {});
 release!(aliased { #[serde(default, alias = "priority")] urgency: u8 } { Pause, });
 release!(wider { #[serde(default)] priority: u16 } { Pause, });
 
-fn schema<T: Codec>() -> Schema {
-    Schema { command: T::shape().into(), ..Schema::default() }
-}
-
 #[test]
 fn a_release_may_only_add_what_has_a_default_and_must_raise_its_level_for_it() {
-    let first = schema::<v1::Command>();
-    let second = schema::<v2::Command>();
-    assert_eq!(first.check_extends(&first, false), Ok(()));
-    assert_eq!(second.check_extends(&first, true), Ok(()));
-    assert_eq!(schema::<optional::Command>().check_extends(&first, true), Ok(()));
+    let first = v1::Command::shape();
+    let second = v2::Command::shape();
+    assert_eq!(first.check_extends(&first, "Command", false), Ok(()));
+    assert_eq!(second.check_extends(&first, "Command", true), Ok(()));
+    assert_eq!(optional::Command::shape().check_extends(&first, "Command", true), Ok(()));
     for (new, old, is_higher, text) in [
         (&second, &first, false, "`Command::Put.priority` is new: raise FEATURE_LEVEL"),
         (&first, &second, true, "`Command::Pause` was removed or renamed"),
         (
-            &schema::<required::Command>(),
+            &required::Command::shape(),
             &first,
             true,
             "`Command::Put.priority` is new: it needs #[serde(default)]",
         ),
         (
-            &schema::<aliased::Command>(),
+            &aliased::Command::shape(),
             &second,
             true,
             "`Command::Put.urgency` is new: it must not be another name",
         ),
         (
-            &schema::<wider::Command>(),
+            &wider::Command::shape(),
             &second,
             true,
             "`Command::Put.priority` has changed its type (from u8 to u16)",
         ),
-        (&Schema { has_sessions: true, ..first.clone() }, &first, false, "sessions are new"),
     ] {
-        let error = new.check_extends(old, is_higher).expect_err(text);
+        let error = new.check_extends(old, "Command", is_higher).expect_err(text);
         assert!(error.starts_with(text), "{error}");
     }
 }
@@ -223,14 +218,18 @@ fn a_corrected_release_reads_the_commands_of_its_trial_and_a_later_one_checks_th
 #[test]
 fn a_type_may_accept_other_samples_at_a_higher_level() {
     for (first, second) in [
-        (schema::<Ipv4Addr>(), schema::<IpAddr>()),
-        (schema::<Checked<true>>(), schema::<String>()),
-        (schema::<Checked<false>>(), schema::<Checked<true>>()),
-        (schema::<Priority>(), schema::<u8>()),
+        (Ipv4Addr::shape(), IpAddr::shape()),
+        (<Checked<true>>::shape(), String::shape()),
+        (<Checked<false>>::shape(), <Checked<true>>::shape()),
+        (Priority::shape(), u8::shape()),
     ] {
         for (old, new) in [(&first, &second), (&second, &first)] {
-            assert_eq!(new.check_extends(old, true), Ok(()));
-            assert!(new.check_extends(old, false).unwrap_err().ends_with("raise FEATURE_LEVEL"));
+            assert_eq!(new.check_extends(old, "Command", true), Ok(()));
+            assert!(
+                new.check_extends(old, "Command", false)
+                    .unwrap_err()
+                    .ends_with("raise FEATURE_LEVEL")
+            );
         }
     }
     assert_incompatible::<Ipv4Addr, Checked<true>>("from string of IPv4 to string of timestamp");
@@ -260,7 +259,7 @@ fn a_field_that_only_the_parent_requires_is_not_required() {
         priority: u8,
     }
     assert_eq!(
-        schema::<Parent<v2::Job>>().check_extends(&schema::<Parent<v1::Job>>(), true),
+        <Parent<v2::Job>>::shape().check_extends(&<Parent<v1::Job>>::shape(), "Command", true),
         Ok(())
     );
 }
@@ -309,7 +308,7 @@ impl<const IS_DATE: bool> TryFrom<String> for Checked<IS_DATE> {
 }
 
 fn assert_incompatible<Old: Codec, New: Codec>(text: &str) {
-    let error = schema::<New>().check_extends(&schema::<Old>(), true).expect_err(text);
+    let error = New::shape().check_extends(&Old::shape(), "Command", true).expect_err(text);
     assert!(error.contains(text), "{error}");
 }
 
@@ -336,26 +335,26 @@ fn an_alias_is_traced_without_a_sample_of_its_field() {
 }
 
 #[test]
-fn schema_decoding_is_all_or_nothing() {
-    let schema = schema::<aliased::Command>();
+fn shape_decoding_is_all_or_nothing() {
+    let shape = aliased::Command::shape();
     let mut bytes = Vec::new();
-    schema.encode(&mut bytes);
-    assert_eq!(Schema::decode(&mut &bytes[..]), Some(schema));
-    assert!((0..bytes.len()).all(|length| Schema::decode(&mut &bytes[..length]).is_none()));
+    shape.encode(&mut bytes);
+    assert_eq!(Shape::decode(&mut &bytes[..]), Some(shape));
+    assert!((0..bytes.len()).all(|length| Shape::decode(&mut &bytes[..length]).is_none()));
 }
 
 proptest! {
     #[test]
-    fn a_damaged_schema_causes_no_panic(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+    fn a_damaged_shape_causes_no_panic(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
         let mut bytes = Vec::new();
         let mut command = Vec::new();
-        schema::<v1::Command>().encode(&mut bytes);
+        v1::Command::shape().encode(&mut bytes);
         *at.get_mut(&mut bytes) = byte;
         let batch = v2::Command::Batch(vec![v2::Command::Put(v2::Job::default())]);
         batch.encode(&mut command).expect("it can be encoded");
-        if let Some(damaged) = Schema::decode(&mut &bytes[..]) {
-            let _ = schema::<v2::Command>().check_extends(&damaged, true);
-            let _ = v2::Command::restrict(&command.into(), &damaged.command, None);
+        if let Some(damaged) = Shape::decode(&mut &bytes[..]) {
+            let _ = v2::Command::shape().check_extends(&damaged, "Command", true);
+            let _ = v2::Command::restrict(&command.into(), &damaged, None);
         }
     }
 }

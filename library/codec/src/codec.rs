@@ -4,13 +4,13 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::schema::Shape;
+use super::shape::Shape;
 
 /// A value that can be stored in the log.
 ///
 /// With the feature `serde`, every type with `Serialize` and `Deserialize` implements this trait,
 /// as MessagePack with the names of fields and variants. For the changes that a later release may
-/// make to such a type, see [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL).
+/// make to such a type, see `StateMachine::FEATURE_LEVEL`.
 pub trait Codec: Sized {
     /// Appends the encoding of the value to `out`. For a serde type, this fails if the encoding
     /// cannot be decoded, or would be decoded with another structure.

@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 
 use super::samples::TEXTS;
 use super::{FieldDefault, Shape, ZERO};
-use crate::machine::msgpack::token::Token;
-use crate::machine::msgpack::{self, COMMAND_DEPTH, SKIPPED, skip};
+use crate::msgpack::token::Token;
+use crate::msgpack::{self, COMMAND_DEPTH, SKIPPED, skip};
 
 const NIL: Token<'_> = Token::Nil { somes: 0 };
 /// The checksum of a default that is taken to mean "absent", and so has no encoding.
