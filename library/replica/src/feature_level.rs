@@ -10,7 +10,7 @@
 use std::fmt;
 
 use crate::machine::schema::Schema;
-use crate::machine::{Codec, StateMachine};
+use crate::machine::{MachineType, StateMachine};
 
 /// A feature level: the version of a state machine's commands and state. Each level includes all
 /// lower levels.
@@ -23,8 +23,8 @@ impl FeatureLevel {
     pub const MAX: FeatureLevel = FeatureLevel(u8::MAX);
 
     /// Returns the level of the state machine `M`, or the artificial level that follows it.
-    pub(crate) fn of<M: StateMachine>(imitates_next_release: bool) -> FeatureLevel {
-        FeatureLevel(M::FEATURE_LEVEL.saturating_add(imitates_next_release.into()))
+    pub(crate) fn of(machine_type: &MachineType, imitates_next_release: bool) -> FeatureLevel {
+        FeatureLevel(machine_type.feature_level.saturating_add(imitates_next_release.into()))
     }
 }
 
@@ -82,7 +82,7 @@ pub enum Incompatible {
 /// elements of a tuple after an opaque type, and types beyond 32 levels of nesting or 48 KiB of
 /// schema. See [`StateMachine::command_level`] for the effect on an upgrade.
 pub fn opaque_paths<M: StateMachine>() -> Vec<String> {
-    [M::Command::shape().opaque_paths("Command"), M::state_shape().opaque_paths("Self")].concat()
+    MachineType::of::<M>().opaque_paths()
 }
 
 /// The feature level and the schema that the running program supports.
@@ -90,18 +90,18 @@ pub fn opaque_paths<M: StateMachine>() -> Vec<String> {
 pub(crate) struct Release {
     /// The state machine's feature level, or the limit in the options if that is lower.
     level: FeatureLevel,
-    machine_level: u8,
+    pub(crate) machine_level: u8,
     pub(crate) schema: Schema,
 }
 
 impl Release {
-    pub(crate) fn new<M: StateMachine>(level: FeatureLevel) -> Release {
-        let command = M::Command::shape().into();
-        let state = M::state_shape().into();
-        let has_sessions = M::SESSIONS.is_enabled();
-        let session_limits = has_sessions.then_some(M::SESSIONS.1);
+    pub(crate) fn new(machine_type: &MachineType, level: FeatureLevel) -> Release {
+        let command = machine_type.command_shape().into();
+        let state = machine_type.state_shape().into();
+        let has_sessions = machine_type.has_sessions();
+        let session_limits = machine_type.session_limits;
         let schema = Schema { command, state, has_sessions, session_limits };
-        Release { level, machine_level: M::FEATURE_LEVEL, schema }
+        Release { level, machine_level: machine_type.feature_level, schema }
     }
 
     /// Checks that this release can run in a cluster with the given feature level and schema. A

@@ -17,7 +17,6 @@ use crate::apply::digest_after;
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::first_term::first_term;
 use crate::identity::{History, HistoryId, InitialState, LogDigest};
-use crate::machine::StateMachine;
 use crate::recovery::{RecoveredStorage, take_checkpoint};
 use crate::state::State;
 use crate::{MemberInfo, RecoveryError, Start};
@@ -57,7 +56,7 @@ impl<D: Disk> RecoveredStorage<D> {
 
     /// Returns the digest of the checkpoint `state` and of the entries up to the index `last`, or
     /// `None` if their history has no id yet.
-    pub fn digest_through<M>(&self, state: &State<M>, last: Index) -> Option<LogDigest> {
+    pub fn digest_through(&self, state: &State, last: Index) -> Option<LogDigest> {
         let entries = self.restored.entries.iter().take_while(|entry| entry.id.index <= last);
         digest_after(&state.cluster, entries)
     }
@@ -68,10 +67,7 @@ impl<D: Disk> RecoveredStorage<D> {
     /// # Errors
     ///
     /// Returns [`RecoveryError::Apply`] if an entry cannot be applied.
-    pub fn apply_log<M: StateMachine>(
-        &mut self,
-        state: &mut State<M>,
-    ) -> Result<(), RecoveryError> {
+    pub fn apply_log(&mut self, state: &mut State) -> Result<(), RecoveryError> {
         let mut before = self.restored.snapshot.configuration.clone();
         for entry in std::mem::take(&mut self.restored.entries) {
             let payload = entry.payload.clone();
@@ -89,12 +85,12 @@ impl<D: Disk> RecoveredStorage<D> {
     /// # Errors
     ///
     /// Fails if this server is not a member according to its log, or an entry cannot be applied.
-    pub fn force_new_cluster<M: StateMachine>(
+    pub fn force_new_cluster(
         mut self,
         start: &Start,
-        mut state: State<M>,
+        mut state: State,
         peer_urls: Option<Vec<String>>,
-    ) -> Result<ForcedCluster<M, D>, RecoveryError> {
+    ) -> Result<ForcedCluster<D>, RecoveryError> {
         let id = start.record.identity.member_id;
         if !self.configuration().is_member(id) {
             return Err(RecoveryError::NotAMember);
@@ -139,23 +135,23 @@ impl<D: Disk> RecoveredStorage<D> {
 }
 
 /// A one-member cluster that [`RecoveredStorage::force_new_cluster`] has prepared in memory.
-pub struct ForcedCluster<M, D: Disk> {
+pub struct ForcedCluster<D: Disk> {
     /// The new history, which the caller saves in the member's record before it calls
     /// [`write`](Self::write).
     pub history: History,
     snapshot: Snapshot,
-    state: State<M>,
+    state: State,
     checkpoints: CheckpointWorker<D>,
 }
 
-impl<M: StateMachine, D: Disk> ForcedCluster<M, D> {
+impl<D: Disk> ForcedCluster<D> {
     /// Writes the state as a durable checkpoint, and returns the state. The caller then recovers
     /// the member again, and starts it.
     ///
     /// # Errors
     ///
     /// Fails if the checkpoint cannot be written.
-    pub fn write(mut self) -> Result<State<M>, RecoveryError> {
+    pub fn write(mut self) -> Result<State, RecoveryError> {
         take_checkpoint(&mut self.checkpoints, self.snapshot, self.state)
     }
 }

@@ -10,14 +10,14 @@ use crate::apply::ApplyJob;
 use crate::checkpoint::job::CheckpointJob;
 use crate::identity::MemberRecord;
 use crate::log::job::LogJob;
-use crate::machine::{Garbage, Notice, StateMachine};
+use crate::machine::{AnyOutput, Garbage, Notice};
 use crate::message::PeerMessage;
 use crate::placement::types::AutomaticTransfer;
 use crate::request::{Reply, RequestId};
 
 /// A unit of work that the replica's caller must carry out.
 #[derive(Clone, Debug)]
-pub enum Job<M: StateMachine> {
+pub enum Job {
     /// Send a message to a peer. The message may be lost, but sending must not block.
     Send {
         /// The receiving member.
@@ -30,10 +30,10 @@ pub enum Job<M: StateMachine> {
     Log(LogJob),
     /// Run a job on the checkpoint worker, and pass the result to
     /// [`on_checkpoint_done`](crate::Replica::on_checkpoint_done).
-    Checkpoint(CheckpointJob<M>),
+    Checkpoint(CheckpointJob),
     /// Apply slow commands on a background thread, and pass the result to
     /// [`on_apply_done`](crate::Replica::on_apply_done). At most one such job runs at a time.
-    Apply(ApplyJob<M>),
+    Apply(ApplyJob),
     /// [Save](MemberRecord::update) the member's persistent metadata, and then call
     /// [`on_record_saved`](crate::Replica::on_record_saved).
     SaveRecord(Box<MemberRecord>),
@@ -44,7 +44,7 @@ pub enum Job<M: StateMachine> {
         /// The id that the replica returned for the request.
         request: RequestId,
         /// The result of the request.
-        reply: Reply<M::Output>,
+        reply: Reply<AnyOutput>,
         /// The index of the proposal's entry, if the response comes from applying it; otherwise the
         /// last applied index.
         index: Index,

@@ -51,13 +51,13 @@ pub use lane::{LaneBounds, LaneQueue};
 pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{LogWorker, StartedJob};
-#[doc(hidden)]
-pub use machine::DatabaseMethods;
 pub use machine::{
-    Batch, ClusterEvent, Codec, Context, Database, FileId, FileInfo, Garbage, Notice, Receipt,
-    SessionId, Sessions, Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
-    StateReplaced, Transaction, View,
+    AnyCommand, AnyMachine, AnyOutput, Batch, ClusterEvent, Codec, Context, Database, FileId,
+    FileInfo, Garbage, MachineType, Notice, Receipt, SessionId, Sessions, Shape, SnapshotFiles,
+    SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, Transaction, View,
 };
+#[doc(hidden)]
+pub use machine::{CloneMethods, DatabaseMethods};
 #[cfg(feature = "serde")]
 pub use machine::{load_state, load_with_serde, save_state, save_with_serde};
 pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};

@@ -25,9 +25,9 @@ use crate::identity::InitialState;
 use crate::log::record::{entry_id, from_record, position};
 use crate::log::size::LogSize;
 use crate::log::worker::LogWorker;
-use crate::machine::StateMachine;
+use crate::machine::{AnyMachine, Codec, MachineType, StateMachine};
 use crate::membership::cluster_state::ClusterCommand;
-use crate::proposal::command::{self, Body};
+use crate::proposal::command::{self, command_bytes};
 use crate::replica::RecoveredState;
 use crate::state::State;
 use crate::{FeatureLevel, MemberRecord, OptionNames, Options, Replica};
@@ -122,9 +122,9 @@ pub struct Start {
 }
 
 /// A member that is ready to run, with the workers for its jobs.
-pub struct Started<M: StateMachine, D: Disk> {
+pub struct Started<D: Disk> {
     /// The recovered replica.
-    pub replica: Replica<M>,
+    pub replica: Replica,
     /// The worker that runs [`Job::Log`](crate::Job::Log).
     pub log: LogWorker<D>,
     /// The worker that runs [`Job::Checkpoint`](crate::Job::Checkpoint).
@@ -136,15 +136,13 @@ pub struct Started<M: StateMachine, D: Disk> {
     unapplied: Vec<Entry>,
 }
 
-impl<M: StateMachine, D: Disk> Started<M, D> {
+impl<D: Disk> Started<D> {
     /// Returns the state machine commands in the log after the checkpoint. The replica applies them
     /// once they are known to be committed.
-    pub fn unapplied_commands(&self) -> impl Iterator<Item = M::Command> {
+    pub fn unapplied_commands<M: StateMachine>(&self) -> impl Iterator<Item = M::Command> {
         self.unapplied.iter().filter_map(|entry| {
-            match apply::decode::<M>(entry, FeatureLevel::MAX) {
-                Ok(Some((_, Body::Machine(command)))) => Some(command),
-                _ => None,
-            }
+            let Payload::Command(bytes) = &entry.payload else { return None };
+            M::Command::decode_in_release(&command_bytes(bytes)?, M::FEATURE_LEVEL).ok()
         })
     }
 }
@@ -193,11 +191,11 @@ pub fn prepare_log<D: Disk>(
 }
 
 /// Writes `state` as a durable checkpoint while no replica is running, and returns the state.
-pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
+pub(crate) fn take_checkpoint<D: Disk>(
     checkpoints: &mut CheckpointWorker<D>,
     snapshot: Snapshot,
-    state: State<M>,
-) -> Result<State<M>, RecoveryError> {
+    state: State,
+) -> Result<State, RecoveryError> {
     let state = Box::new(state);
     let outcome = checkpoints.run(CheckpointJob::Take {
         snapshot,
@@ -218,13 +216,13 @@ pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
 /// # Errors
 ///
 /// Fails for the same reasons as [`recover`].
-pub fn start<M: StateMachine, D: Disk>(
+pub fn start<D: Disk>(
     start: Start,
-    machine: M,
+    machine: impl Into<AnyMachine>,
     log_disk: D,
     checkpoint_disk: D,
     now: Time,
-) -> Result<Started<M, D>, RecoveryError> {
+) -> Result<Started<D>, RecoveryError> {
     let mut state = State::new(machine, Index(0));
     let recovery = recover(&start, &mut state, log_disk, checkpoint_disk)?;
     Ok(recovery.start(start, state, now))
@@ -242,9 +240,9 @@ pub struct RecoveredStorage<D: Disk> {
 impl<D: Disk> RecoveredStorage<D> {
     /// Creates the replica and its workers from the state that [`recover`] has loaded. This is the
     /// second half of [`start`].
-    pub fn start<M: StateMachine>(self, start: Start, state: State<M>, now: Time) -> Started<M, D> {
+    pub fn start(self, start: Start, state: State, now: Time) -> Started<D> {
         let RecoveredStorage { restored, log_size, wal, checkpoints, torn_tail } = self;
-        let level = start.feature_level::<M>();
+        let level = start.feature_level(state.machine_type());
         let Start { record, mut options, seed, .. } = start;
         options.feature_level = level;
         let has_begun = !restored.entries.is_empty() || state.cluster.history_id.is_some();
@@ -268,8 +266,10 @@ impl<D: Disk> RecoveredStorage<D> {
 impl Start {
     /// The feature level that the member supports: the state machine's level, capped by the
     /// options.
-    pub(crate) fn feature_level<M: StateMachine>(&self) -> FeatureLevel {
-        self.options.feature_level.min(FeatureLevel::of::<M>(self.options.imitates_next_release))
+    pub(crate) fn feature_level(&self, machine_type: &MachineType) -> FeatureLevel {
+        self.options
+            .feature_level
+            .min(FeatureLevel::of(machine_type, self.options.imitates_next_release))
     }
 }
 
@@ -281,15 +281,15 @@ impl Start {
 /// Fails if the log or the checkpoint is unreadable, if they contradict each other or the machine's
 /// database, or if this release is incompatible with them. If the disk is full, the call can be
 /// retried with the same `state`.
-pub fn recover<M: StateMachine, D: Disk>(
+pub fn recover<D: Disk>(
     start: &Start,
-    state: &mut State<M>,
+    state: &mut State,
     log_disk: D,
     checkpoint_disk: D,
 ) -> Result<RecoveredStorage<D>, RecoveryError> {
     let Start { record, options, log_options, .. } = start;
-    let level = start.feature_level::<M>();
-    let release = Release::new::<M>(level);
+    let level = start.feature_level(state.machine_type());
+    let release = Release::new(state.machine_type(), level);
     let opened = CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state);
     // Checked first, because an incompatible release best explains why a checkpoint does not load.
     release.check(state.cluster.level, &state.cluster.schema)?;
@@ -350,13 +350,13 @@ pub fn recover<M: StateMachine, D: Disk>(
 
 /// Completes the installation of a snapshot in the machine's database, and checks that the database
 /// matches the loaded checkpoint and the `entries` after it.
-fn recover_database<M: StateMachine, D: Disk>(
-    state: &mut State<M>,
+fn recover_database<D: Disk>(
+    state: &mut State,
     checkpoints: &mut CheckpointWorker<D>,
     entries: &[Entry],
 ) -> Result<(), RecoveryError> {
     state.database.open(&state.machine)?;
-    if !M::HAS_DATABASE {
+    if !state.machine_type().has_database {
         return Ok(());
     }
     if state.database.awaits_replacement() {
@@ -366,7 +366,7 @@ fn recover_database<M: StateMachine, D: Disk>(
     state.database.verify(entries, hash_after)?;
     state.database.verify_data(&state.machine)?;
     // A view that fails must not go unnoticed until a follower needs a snapshot.
-    drop(database::open_view(&state.machine).map_err(failed("view"))?);
+    drop(state.machine.view().map_err(failed("view"))?);
     // The previous process may have ended between `load` and `sync`.
     database::sync(&mut state.machine)?;
     Ok(checkpoints.remove_loaded_copy()?)

@@ -24,6 +24,17 @@ pub enum Reply<O> {
     Change(Result<ChangeApplied, ChangeFailure>),
 }
 
+impl<O> Reply<O> {
+    /// Converts the output of a successful write.
+    pub fn map<P>(self, convert: impl FnOnce(O) -> P) -> Reply<P> {
+        match self {
+            Reply::Write(result) => Reply::Write(result.map(convert)),
+            Reply::Read(result) => Reply::Read(result),
+            Reply::Change(result) => Reply::Change(result),
+        }
+    }
+}
+
 /// A successful membership change, which this member has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChangeApplied {

@@ -8,13 +8,13 @@ use tenure_raft::{Index, NodeId, Time};
 use crate::database::{DatabaseError, Ledger};
 use crate::identity::HistoryId;
 use crate::machine::sessions::SessionTable;
-use crate::machine::{SnapshotWriter, StateMachine};
+use crate::machine::{AnyMachine, MachineType, SnapshotWriter, StateMachine};
 use crate::membership::cluster_state::{ClusterState, Inheritance};
 
 /// The replicated state: the state machine, and the replica's own metadata.
 #[derive(Clone, Debug)]
-pub struct State<M> {
-    pub(crate) machine: M,
+pub struct State {
+    pub(crate) machine: AnyMachine,
     pub(crate) cluster: ClusterState,
     pub(crate) sessions: Arc<SessionTable>,
     pub(crate) database: Ledger,
@@ -44,7 +44,7 @@ pub struct Position {
     pub state_hash: Option<u64>,
 }
 
-impl<M: StateMachine> State<M> {
+impl State {
     /// Returns the state's applied index, with the ids and hashes that identify the state. Returns
     /// `None` until the first leader has set the history id.
     pub fn position(&self) -> Option<Position> {
@@ -52,7 +52,7 @@ impl<M: StateMachine> State<M> {
         if self.is_unsettled() {
             return None;
         }
-        let is_compared = !self.cluster.may_hash_differently::<M>()
+        let is_compared = !self.cluster.may_hash_differently(self.machine_type())
             && !self.has_stored(self.applied_index.next());
         Some(Position {
             history_id: self.cluster.history_id?,
@@ -64,9 +64,9 @@ impl<M: StateMachine> State<M> {
     }
 
     /// Wraps a `machine` that reflects the entries up to `applied_index`.
-    pub fn new(machine: M, applied_index: Index) -> State<M> {
+    pub fn new(machine: impl Into<AnyMachine>, applied_index: Index) -> State {
         State {
-            machine,
+            machine: machine.into(),
             cluster: ClusterState::default(),
             sessions: Arc::default(),
             database: Ledger::default(),
@@ -75,13 +75,18 @@ impl<M: StateMachine> State<M> {
         }
     }
 
-    /// The state machine.
-    pub fn machine(&self) -> &M {
-        &self.machine
+    /// The state machine. Panics if its type is not `M`.
+    pub fn machine<M: StateMachine>(&self) -> &M {
+        self.machine.downcast_ref()
+    }
+
+    /// The description of the state machine's type.
+    pub fn machine_type(&self) -> &'static MachineType {
+        self.machine.machine_type()
     }
 
     /// Returns the state machine, and drops the replica's metadata.
-    pub fn into_machine(self) -> M {
+    pub fn into_machine(self) -> AnyMachine {
         self.machine
     }
 
@@ -118,7 +123,7 @@ impl<M: StateMachine> State<M> {
     /// Fails if the state machine cannot save its state, or `out` cannot be written.
     pub fn save_machine(&self, since: Option<u128>, out: &mut dyn Write) -> io::Result<()> {
         let mut out = SnapshotWriter::new(out, self.feature_level());
-        out.older = self.cluster.older_state::<M>();
+        out.older = self.cluster.older_state(self.machine_type());
         match since {
             Some(since) => self.machine.save_changes(since, &mut out),
             None => self.machine.save(&mut out),
@@ -131,7 +136,7 @@ impl<M: StateMachine> State<M> {
 
     /// Whether the machine's database contains the entry at `index` already.
     pub(crate) fn has_stored(&self, index: Index) -> bool {
-        M::HAS_DATABASE && self.database.contains(index)
+        self.machine_type().has_database && self.database.contains(index)
     }
 
     /// Checks that a member without a data directory may begin with `machine`.
@@ -139,15 +144,15 @@ impl<M: StateMachine> State<M> {
     /// # Errors
     ///
     /// Fails if the machine has a database with data or receipts.
-    pub fn check_unused(machine: &M) -> Result<(), DatabaseError> {
+    pub fn check_unused(machine: &AnyMachine) -> Result<(), DatabaseError> {
         Ledger::check_unused(machine)
     }
 }
 
 /// The holder of a replica's state, which may be lent to a worker.
 #[derive(Clone, Debug)]
-pub(crate) enum Slot<M> {
-    Present(State<M>),
+pub(crate) enum Slot {
+    Present(State),
     /// The state is lent to a worker. The fields are copies from the moment when it was lent.
     Lent {
         since: Time,
@@ -157,17 +162,17 @@ pub(crate) enum Slot<M> {
     },
 }
 
-impl<M: StateMachine> Slot<M> {
-    pub(crate) fn state(&self) -> Option<&State<M>> {
+impl Slot {
+    pub(crate) fn state(&self) -> Option<&State> {
         if let Slot::Present(state) = self { Some(state) } else { None }
     }
 
-    pub(crate) fn state_mut(&mut self) -> Option<&mut State<M>> {
+    pub(crate) fn state_mut(&mut self) -> Option<&mut State> {
         if let Slot::Present(state) = self { Some(state) } else { None }
     }
 
-    pub(crate) fn machine(&self) -> Option<&M> {
-        self.state().map(State::machine)
+    pub(crate) fn machine(&self) -> Option<&AnyMachine> {
+        self.state().map(|state| &state.machine)
     }
 
     /// The time at which a worker got the state; `None` if the state is present.
@@ -198,16 +203,16 @@ impl<M: StateMachine> Slot<M> {
     }
 
     pub(crate) fn unsaved_bytes(&self) -> u64 {
-        self.machine().map_or(0, M::unsaved_bytes)
+        self.machine().map_or(0, |machine| machine.unsaved_bytes())
     }
 
     /// Returns a state for a worker thread: a copy if the machine implements `fork`, otherwise the
     /// state itself. Returns `None` if a worker already has the state itself.
-    pub(crate) fn lend(&mut self, now: Time) -> Option<Box<State<M>>> {
+    pub(crate) fn lend(&mut self, now: Time) -> Option<Box<State>> {
         let state = self.state()?;
         let cluster = state.cluster.clone();
         let applied_index = state.applied_index;
-        if !M::HAS_DATABASE
+        if !state.machine_type().has_database
             && let Some(machine) = state.machine.fork()
         {
             return Some(Box::new(State {
@@ -230,11 +235,11 @@ impl<M: StateMachine> Slot<M> {
 
     /// Makes a state that a worker has returned the current state. Returns the previous state, or
     /// `None` if the worker had the only copy.
-    pub(crate) fn replace(&mut self, state: State<M>) -> Option<State<M>> {
+    pub(crate) fn replace(&mut self, state: State) -> Option<State> {
         self.swap(Slot::Present(State { is_fork: false, ..state }))
     }
 
-    fn swap(&mut self, next: Slot<M>) -> Option<State<M>> {
+    fn swap(&mut self, next: Slot) -> Option<State> {
         if let Slot::Present(state) = std::mem::replace(self, next) { Some(state) } else { None }
     }
 }

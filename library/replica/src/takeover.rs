@@ -16,7 +16,7 @@ use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::data_dir::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
 use crate::log::record::{position, to_record};
-use crate::machine::StateMachine;
+use crate::machine::{AnyMachine, MachineType, StateMachine, borrow_command};
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::proposal::command::{self, Conditions, ProposalId};
 use crate::recovery::{RecoveryError, take_checkpoint};
@@ -36,9 +36,9 @@ pub use crate::settlement::StateReport;
 const BATCH_BYTES: usize = 256 << 10;
 
 /// The applied state of the etcd member that is being migrated, converted to a state machine.
-pub struct InheritedState<M> {
+pub struct InheritedState {
     /// The state machine, which holds the data imported from etcd.
-    pub machine: M,
+    pub machine: AnyMachine,
     /// The last applied entry, and the configuration in force at that entry.
     pub snapshot: Snapshot,
     /// The members that had been removed from the cluster as of the last applied entry.
@@ -64,10 +64,7 @@ pub struct InheritedLog {
 /// # Errors
 ///
 /// Fails if the disk fails or is full, or the state machine cannot save its snapshot.
-pub fn write_state<M: StateMachine, D: Disk>(
-    disk: D,
-    inherited: InheritedState<M>,
-) -> Result<(), RecoveryError> {
+pub fn write_state<D: Disk>(disk: D, inherited: InheritedState) -> Result<(), RecoveryError> {
     let InheritedState { machine, snapshot, removed, origin } = inherited;
     let fault =
         |op, name: &str, source| CheckpointFault::Io { op, path: disk.path_of(name), source };
@@ -124,7 +121,8 @@ pub fn write_log<D: Disk>(
 /// Encodes a command as the payload of a log entry. Returns `None` if the command cannot be
 /// encoded, or its encoding cannot be decoded.
 pub fn encode_command<M: StateMachine>(id: ProposalId, command: &M::Command) -> Option<Bytes> {
-    command::encode::<M>(id, command, Conditions::default())
+    let command = borrow_command::<M>(command);
+    command::encode(MachineType::of::<M>(), id, &command, Conditions::default())
 }
 
 /// Returns the payload of a placeholder for a log entry that only etcd can execute. A member that
@@ -136,6 +134,6 @@ pub fn encode_unknown(id: ProposalId) -> Bytes {
 
 /// Whether `state` was imported from etcd, and has not been compared with the other members' states
 /// yet.
-pub fn is_unsettled<M: StateMachine>(state: &State<M>) -> bool {
+pub fn is_unsettled(state: &State) -> bool {
     state.is_unsettled()
 }

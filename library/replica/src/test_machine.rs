@@ -32,6 +32,9 @@ impl StateMachine for Text {
     type Output = ();
     type Event = ();
 
+    const CLONE: Option<crate::CloneMethods<Text>> =
+        Some(crate::CloneMethods { machine: Text::clone, output: Clone::clone });
+
     fn apply(&mut self, _: &mut Context, command: &Append) {
         self.0 += &command.0;
     }

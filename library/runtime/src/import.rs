@@ -1,7 +1,7 @@
 //! Creates a cluster from a state that already exists.
 
 use tenure_raft::Term;
-use tenure_replica::{Database, FirstCheckpoint, StateMachine};
+use tenure_replica::{Database, FirstCheckpoint, MachineType, StateMachine};
 
 use crate::bootstrap::open::restore_member;
 use crate::error::{OptionsError, StartError};
@@ -39,9 +39,12 @@ pub async fn import<M: StateMachine>(options: &Options, machine: M) -> Result<()
     let id = options.host.random();
     let level = options.max_feature_level;
     let load = async move |disk| {
-        Ok(FirstCheckpoint::import(disk, machine, Term(0), id)?.at_feature_level(level))
+        Ok(FirstCheckpoint::import(disk, machine.into(), Term(0), id)?.at_feature_level(level))
     };
-    options.host.off_thread(async move { restore_member(&own, id, load).await }).await
+    options
+        .host
+        .off_thread(async move { restore_member(MachineType::of::<M>(), &own, id, load).await })
+        .await
 }
 
 /// Like [`import`], for the database of a cluster whose data directories are all lost.
@@ -63,8 +66,11 @@ pub async fn adopt<D: Database>(options: &Options, database: D) -> Result<(), St
     let own = options.clone();
     let id = options.host.random();
     let level = options.max_feature_level;
-    let load = async move |disk| Ok(FirstCheckpoint::adopt(disk, database, id, level)?);
-    options.host.off_thread(async move { restore_member(&own, id, load).await }).await
+    let load = async move |disk| Ok(FirstCheckpoint::adopt(disk, database.into(), id, level)?);
+    options
+        .host
+        .off_thread(async move { restore_member(MachineType::of::<D>(), &own, id, load).await })
+        .await
 }
 
 /// Refuses several founders, which would each bring their own copy: nothing could prove them equal.

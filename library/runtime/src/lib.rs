@@ -22,6 +22,7 @@ mod options;
 mod predecessor;
 mod replacement;
 mod session;
+mod shared;
 pub mod simulation;
 mod start;
 mod stream;

@@ -1,22 +1,24 @@
 //! The handle of a running member.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_net::Url;
-use tenure_raft::{ClusterTime, Index, Learner, NodeId, Term};
+use tenure_raft::{ClusterTime, Index, Learner, NodeId};
 use tenure_replica::{
-    ChangeFailure, Conditions, EncodedWrite, Failure, FileId, Identity, MemberChange, Notice,
-    Replica, ReplicaStatus, StateMachine,
+    AnyCommand, AnyOutput, ChangeFailure, Conditions, EncodedWrite, Failure, FileId, Identity,
+    MemberChange, Replica, ReplicaStatus, StateMachine,
 };
-use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::{Duration, timeout};
 
 use crate::error::{ProposeError, StopError, TransferFailure};
-use crate::event_loop::requests::{ChangeRequest, Closure, Proposer, Query, Request};
+use crate::event_loop::requests::{Proposer, Request};
 use crate::host::Host;
 use crate::input::{Input, Stop};
 use crate::metrics::Metrics;
+use crate::shared::Shared;
 use crate::view::{Changes, ClusterMember, Leadership};
 
 /// A handle to a running member of a cluster that replicates the state machine `M`.
@@ -25,32 +27,13 @@ use crate::view::{Changes, ClusterMember, Leadership};
 /// and wait while an election is in progress. Clones are cheap and refer to the same member, which
 /// stops when the last clone is dropped.
 pub struct Member<M: StateMachine> {
-    pub(crate) shared: Arc<Shared<M>>,
-}
-
-pub(crate) struct Shared<M: StateMachine> {
-    pub(crate) identity: Identity,
-    pub(crate) host: Host,
-    pub(crate) election_timeout: Duration,
-    pub(crate) requests: mpsc::Sender<Request<M>>,
-    pub(crate) inputs: mpsc::Sender<Input>,
-    pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) members: watch::Receiver<Vec<ClusterMember>>,
-    /// The term in which this member is the leader; `None` if it is not the leader, or has not yet
-    /// applied an entry of that term.
-    pub(crate) led_term: watch::Receiver<Option<Term>>,
-    pub(crate) applied: watch::Receiver<Index>,
-    pub(crate) notices: broadcast::WeakSender<Notice>,
-    pub(crate) metrics: Metrics,
-    pub(crate) backup_turn: Mutex<()>,
-    /// The member's final result, set once the member has stopped. Dropping this receiver makes the
-    /// supervisor stop the member.
-    pub(crate) end: watch::Receiver<Option<Result<(), StopError>>>,
+    pub(crate) shared: Arc<Shared>,
+    machine: PhantomData<fn() -> M>,
 }
 
 impl<M: StateMachine> Clone for Member<M> {
     fn clone(&self) -> Self {
-        Member { shared: self.shared.clone() }
+        Member::new(self.shared.clone())
     }
 }
 
@@ -61,6 +44,10 @@ impl<M: StateMachine> std::fmt::Debug for Member<M> {
 }
 
 impl<M: StateMachine> Member<M> {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Member { shared, machine: PhantomData }
+    }
+
     // ---- Commands and reads ---------------------------------------------------------------------
 
     /// Replicates a command, and returns its output once it is durable on a quorum and applied on
@@ -102,9 +89,10 @@ impl<M: StateMachine> Member<M> {
         let waited_us = waited.map(|it| u32::try_from(it.as_micros()).unwrap_or(u32::MAX));
         let write = Self::encode(command, Conditions::default());
         let outcome = self
+            .shared
             .request(|reply| Request::Propose(write, Proposer { reply, guard }, waited_us))
             .await?;
-        outcome.map_err(|error| error.failure())
+        outcome.map(AnyOutput::downcast::<M>).map_err(|error| error.failure())
     }
 
     pub(crate) async fn propose_if(
@@ -119,7 +107,8 @@ impl<M: StateMachine> Member<M> {
         &self,
         write: EncodedWrite,
     ) -> Result<M::Output, ProposeError> {
-        self.request(|reply| Request::Propose(write, Proposer { reply, guard: None }, None)).await?
+        let request = |reply| Request::Propose(write, Proposer { reply, guard: None }, None);
+        Ok(self.shared.request(request).await??.downcast::<M>())
     }
 
     /// Encodes a command on the caller's thread, and frees it before the caller waits.
@@ -133,7 +122,8 @@ impl<M: StateMachine> Member<M> {
     /// without waiting for a disk write: see [`Replica::extend_timers`].
     #[doc(hidden)]
     pub async fn extend_timers(&self, command: M::Command) -> Result<(), Failure> {
-        self.query(|query| Request::ExtendTimers(command, query), |_| ()).await
+        let command = AnyCommand::new::<M>(command);
+        self.shared.query(|query| Request::ExtendTimers(command, query), |_| ()).await
     }
 
     /// Performs a linearizable read, and returns the result of the closure `read`. The closure sees
@@ -186,10 +176,10 @@ impl<M: StateMachine> Member<M> {
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let read = |replica: &Replica<M>| {
+        let read = |replica: &Replica| {
             if replica.has_caught_up() { replica.machine().map(read) } else { None }
         };
-        self.query(Request::ReadLocal, read).await?.ok_or(Failure::NotCaughtUp)
+        self.shared.query(Request::ReadLocal, read).await?.ok_or(Failure::NotCaughtUp)
     }
 
     /// Like [`Member::read`], but the closure gets the whole replica. `Replica::machine` always
@@ -197,9 +187,9 @@ impl<M: StateMachine> Member<M> {
     #[doc(hidden)]
     pub async fn read_replica<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&Replica<M>) -> T + Send + 'static,
+        read: impl FnOnce(&Replica) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        self.query(Request::Read, read).await
+        self.shared.query(Request::Read, read).await
     }
 
     /// Runs a closure on the local replica, without contacting other members. `Replica::machine`
@@ -207,9 +197,9 @@ impl<M: StateMachine> Member<M> {
     #[doc(hidden)]
     pub async fn inspect<T: Send + 'static>(
         &self,
-        inspect: impl FnOnce(&Replica<M>) -> T + Send + 'static,
+        inspect: impl FnOnce(&Replica) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        self.query(Request::Inspect, inspect).await
+        self.shared.query(Request::Inspect, inspect).await
     }
 
     /// Reports that one of the state machine's files could not be read. The member soon takes a
@@ -358,10 +348,7 @@ impl<M: StateMachine> Member<M> {
         force: bool,
         credentials: Option<Bytes>,
     ) -> Result<(), ChangeFailure> {
-        let request = |reply| {
-            Request::ChangeMembers(Box::new(ChangeRequest { change, force, credentials, reply }))
-        };
-        self.request(request).await?.map(drop)
+        self.shared.change_members(change, force, credentials).await
     }
 
     /// Starts a transfer of leadership to `target`, or to the most up-to-date voter if `target` is
@@ -376,7 +363,7 @@ impl<M: StateMachine> Member<M> {
     ///
     /// See [`TransferFailure`].
     pub async fn transfer_leadership(&self, target: Option<NodeId>) -> Result<(), TransferFailure> {
-        Ok(self.request(|reply| Request::Transfer(target, reply)).await??)
+        Ok(self.shared.request(|reply| Request::Transfer(target, reply)).await??)
     }
 
     /// Reports that this leader cannot continue the backup after the entry at `index`. Returns
@@ -384,7 +371,7 @@ impl<M: StateMachine> Member<M> {
     #[doc(hidden)]
     pub async fn report_cannot_back_up(&self, index: Index) -> bool {
         let impediment = tenure_replica::Impediment::CannotBackUp(index);
-        self.request(|reply| Request::Impeded(impediment, reply)).await == Ok(true)
+        self.shared.request(|reply| Request::Impeded(impediment, reply)).await == Ok(true)
     }
 
     /// The cluster's [feature level](StateMachine::FEATURE_LEVEL), as of the last entry that this
@@ -401,7 +388,7 @@ impl<M: StateMachine> Member<M> {
     ///
     /// Fails if the member has stopped.
     pub async fn status(&self) -> Result<ReplicaStatus, Failure> {
-        self.query(Request::Status, Replica::status).await
+        self.shared.query(Request::Status, Replica::status).await
     }
 
     /// The [`Host`] on which this member runs.
@@ -490,33 +477,6 @@ impl<M: StateMachine> Member<M> {
         let id = NodeId::new(self.host().random().max(1)).expect("not zero");
         self.change_members(MemberChange::Add { id, peer_urls, learner }, false, None).await?;
         Ok(id)
-    }
-
-    async fn query<T: Send + 'static>(
-        &self,
-        kind: impl FnOnce(Box<dyn Query<M>>) -> Request<M>,
-        function: impl FnOnce(&Replica<M>) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        self.request(|reply| kind(Box::new(Closure::new(function, reply)))).await?
-    }
-
-    /// Sends a request to the event loop, and returns a future for the response. If the queue has
-    /// room, the request is queued before this function returns, which keeps the request out of the
-    /// future and the future small.
-    pub(crate) fn request<T>(
-        &self,
-        request: impl FnOnce(oneshot::Sender<T>) -> Request<M>,
-    ) -> impl Future<Output = Result<T, Failure>> {
-        let (reply, response) = oneshot::channel();
-        let requests = &self.shared.requests;
-        let unsent = requests.try_send(request(reply)).err();
-        let sending = unsent.map(|error| Box::pin(requests.send(error.into_inner())));
-        async move {
-            if let Some(sending) = sending {
-                sending.await.map_err(|_| Failure::Stopped)?;
-            }
-            response.await.map_err(|_| Failure::Interrupted)
-        }
     }
 }
 

@@ -1,13 +1,13 @@
 //! Hooks into the event loop, for services that must see every change of the state, such as
 //! watches.
 
-use tenure_replica::{Garbage, Notice, Replica, StateMachine};
+use tenure_replica::{Garbage, Notice, Replica};
 use tokio::sync::mpsc::UnboundedSender;
 
 /// Callbacks that the event loop invokes for each batch of inputs. The methods must not block,
 /// because the event loop sends no heartbeats while they run.
 #[expect(unused_variables, reason = "the defaults ignore their arguments")]
-pub trait Observer<M: StateMachine>: Send + 'static {
+pub trait Observer: Send + 'static {
     /// Called before a batch of inputs is processed. The state has not changed since the last call
     /// of [`Observer::after_batch`].
     fn before_batch(&mut self) {}
@@ -20,11 +20,11 @@ pub trait Observer<M: StateMachine>: Send + 'static {
 
     /// Called after the event loop has processed a batch of inputs, and before any of the resulting
     /// responses is delivered.
-    fn after_batch(&mut self, replica: &Replica<M>, dropper: &Dropper) {}
+    fn after_batch(&mut self, replica: &Replica, dropper: &Dropper) {}
 }
 
 /// An observer that does nothing.
-impl<M: StateMachine> Observer<M> for () {}
+impl Observer for () {}
 
 /// A handle to the background thread that drops large values.
 #[derive(Debug)]

@@ -8,13 +8,13 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use tenure_net::tls::Stream;
 use tenure_raft::{NodeId, Time};
-use tenure_replica::{PeerMessage, Replica, StateMachine};
+use tenure_replica::{PeerMessage, Replica};
 
 /// The transport to the members that still run another Raft implementation, while a cluster
 /// migrates to Tenure. The event loop calls its methods, so they must not block. The transport is
 /// dropped once this member has switched to Tenure's protocol and has [finished taking over the
 /// state](tenure_replica::takeover::is_inheriting).
-pub trait Predecessor<M: StateMachine>: Send + 'static {
+pub trait Predecessor: Send + 'static {
     /// Polls for input. Returns `Ready` when [`Predecessor::deliver`] has something to deliver.
     fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<()>;
 
@@ -25,7 +25,7 @@ pub trait Predecessor<M: StateMachine>: Send + 'static {
     fn deliver(
         &mut self,
         now: Time,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         is_connected: &dyn Fn(NodeId) -> bool,
     ) -> Result<(), PredecessorError>;
 
@@ -34,14 +34,14 @@ pub trait Predecessor<M: StateMachine>: Send + 'static {
     fn send(
         &mut self,
         now: Time,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         to: NodeId,
         message: PeerMessage,
     ) -> Option<PeerMessage>;
 
     /// Called after the event loop has processed a batch of inputs, and before any of the resulting
     /// responses is delivered.
-    fn after_batch(&mut self, replica: &Replica<M>);
+    fn after_batch(&mut self, replica: &Replica);
 }
 
 /// The reason why a member must stop while its cluster migrates from another Raft implementation.

@@ -6,23 +6,21 @@
 use std::sync::Weak;
 
 use tenure_raft::{Learner, NodeId};
-use tenure_replica::{ChangeFailure, ChangeRefusal, MemberChange, MemberInfo, StateMachine};
+use tenure_replica::{ChangeFailure, ChangeRefusal, MemberChange, MemberInfo, Replica};
 use tokio::sync::mpsc::Receiver;
 
-use crate::member::{Member, Shared};
+use crate::event_loop::requests::Request;
+use crate::shared::Shared;
 
 /// The maximum number of attempts of one step, each of which may take the request timeout.
 const MAX_ATTEMPTS: usize = 8;
 
 /// Replaces the members whose ids arrive in `requests`, until this member has stopped.
-pub(crate) async fn serve<M: StateMachine>(
-    shared: Weak<Shared<M>>,
-    mut requests: Receiver<NodeId>,
-) {
+pub(crate) async fn serve(shared: Weak<Shared>, mut requests: Receiver<NodeId>) {
     while let Some(lost) = requests.recv().await
         && let Some(shared) = shared.upgrade()
     {
-        if let Err(error) = replace(&Member { shared }, lost).await {
+        if let Err(error) = replace(&shared, lost).await {
             tracing::warn!(member = %lost, %error, "cannot replace a member that has lost its data");
         }
         // A request that has waited meanwhile may be out of date.
@@ -30,9 +28,9 @@ pub(crate) async fn serve<M: StateMachine>(
     }
 }
 
-async fn replace<M: StateMachine>(member: &Member<M>, lost: NodeId) -> Result<(), ChangeFailure> {
-    let configuration = member.status().await?.configuration;
-    if !configuration.is_member(lost) || lost == member.id() {
+async fn replace(member: &Shared, lost: NodeId) -> Result<(), ChangeFailure> {
+    let configuration = member.query(Request::Status, Replica::status).await?.configuration;
+    if !configuration.is_member(lost) || lost == member.identity.member_id {
         return Ok(());
     }
     let MemberInfo { peer_urls, election_priority, .. } =
@@ -42,12 +40,12 @@ async fn replace<M: StateMachine>(member: &Member<M>, lost: NodeId) -> Result<()
     let learner = configuration.learners.get(&lost).copied().unwrap_or(Learner::Joins { votes });
     tracing::warn!(member = %lost, "replacing a member that has lost its data");
     // The removal is not repeated: the member may have found its data meanwhile.
-    if let Err(error) = member.remove_member(lost).await
+    if let Err(error) = member.change_members(MemberChange::Remove { id: lost }, false, None).await
         && !is_removed(member, lost).await
     {
         return Err(error);
     }
-    let id = NodeId::new(member.host().random().max(1)).expect("not zero");
+    let id = NodeId::new(member.host.random().max(1)).expect("not zero");
     match change(member, MemberChange::Add { id, peer_urls, learner }).await {
         Ok(()) if election_priority > 0 => {
             change(member, MemberChange::SetPriority { id, priority: election_priority }).await
@@ -58,9 +56,9 @@ async fn replace<M: StateMachine>(member: &Member<M>, lost: NodeId) -> Result<()
 }
 
 /// Whether the member `id` is known to have been removed.
-async fn is_removed<M: StateMachine>(member: &Member<M>, id: NodeId) -> bool {
+async fn is_removed(member: &Shared, id: NodeId) -> bool {
     for _ in 0..MAX_ATTEMPTS {
-        let read = member.read_replica(move |it| !it.applied_configuration().is_member(id));
+        let read = member.query(Request::Read, move |it| !it.applied_configuration().is_member(id));
         if let Ok(is_removed) = read.await {
             return is_removed;
         }
@@ -69,10 +67,7 @@ async fn is_removed<M: StateMachine>(member: &Member<M>, id: NodeId) -> bool {
 }
 
 /// Makes a change, and repeats it while its outcome is unknown.
-async fn change<M: StateMachine>(
-    member: &Member<M>,
-    change: MemberChange,
-) -> Result<(), ChangeFailure> {
+async fn change(member: &Shared, change: MemberChange) -> Result<(), ChangeFailure> {
     let mut result = Ok(());
     for _ in 0..MAX_ATTEMPTS {
         result = member.change_members(change.clone(), false, None).await;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tenure_net::tls::Tls;
 use tenure_net::{Listener, Url};
 use tenure_peer::Lane;
 use tenure_raft::NodeId;
-use tenure_replica::{MemberInfo, OptionNames, Replica, Started, StateMachine};
+use tenure_replica::{AnyMachine, MemberInfo, OptionNames, Replica, Started, StateMachine};
 use tokio::sync::{Mutex, broadcast, mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout_at};
@@ -26,12 +27,13 @@ use crate::event_loop::workers::{Ended, LOG_THREAD, Threads, Workers};
 use crate::event_loop::{self, Context};
 use crate::host::{Executor, Host, Work, first_panic, panicked};
 use crate::input::{Input, MAX_WAITING, Stop};
-use crate::member::{Member, Shared};
+use crate::member::Member;
 use crate::metrics::Metrics;
 use crate::observer::Observer;
 use crate::options::Options;
 use crate::predecessor::{HttpHandler, Predecessor};
 use crate::replacement;
+use crate::shared::Shared;
 use crate::transport::acceptor::accept;
 use crate::transport::member_list::{MemberList, TransportContext};
 use crate::transport::mesh::Mesh;
@@ -44,6 +46,8 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 const EVENT_LOOP_THREAD: &str = "event-loop";
 const BULK_THREAD: &str = "peer-bulk";
 const HANDSHAKE_THREAD: &str = "peer-handshakes";
+
+type Starting = Pin<Box<dyn Future<Output = Result<Arc<Shared>, StartError>> + Send>>;
 
 impl<M: StateMachine> Member<M> {
     /// Starts a member. The first start bootstraps or joins a cluster, and later starts recover
@@ -58,6 +62,14 @@ impl<M: StateMachine> Member<M> {
     ///
     /// See [`StartError`]. The error message tells the operator what to do.
     pub async fn start(options: Options, machine: M) -> Result<Member<M>, StartError> {
+        Ok(Member::new(start(options, machine.into()).await?))
+    }
+}
+
+/// Implements [`Member::start`]. The future is boxed, so that it is compiled in this crate, and not
+/// in each one that awaits it.
+fn start(options: Options, machine: AnyMachine) -> Starting {
+    Box::pin(async move {
         let host = options.host.clone();
         let open = async move {
             options.check()?;
@@ -65,8 +77,14 @@ impl<M: StateMachine> Member<M> {
             RecoveredMember::open(options, machine).await
         };
         let recovered = host.off_thread(Box::pin(open)).await?;
-        RecoveredMember { waits_for_workers: true, ..recovered }.start(())
-    }
+        RecoveredMember { waits_for_workers: true, ..recovered }
+            .spawn(Box::new(()))
+            .map_err(no_thread)
+    })
+}
+
+fn no_thread(source: io::Error) -> StartError {
+    StartError::Io { what: "cannot start a thread", source }
 }
 
 /// Refuses to create a cluster of one unless that was asked for. No peer could tell such a member
@@ -82,32 +100,35 @@ fn check_explicit_bootstrap(options: &Options) -> Result<(), StartError> {
 
 /// A member that has recovered its data directory and bound its ports, but is not running yet. This
 /// type splits [`Member::start`] into two steps.
-pub struct RecoveredMember<M: StateMachine> {
+pub struct RecoveredMember {
     options: Options,
-    opened: Opened<M>,
+    opened: Opened,
     listeners: Vec<Listener>,
     tls: Arc<Tls>,
     http: Option<HttpHandler>,
-    predecessor: Option<Box<dyn Predecessor<M>>>,
+    predecessor: Option<Box<dyn Predecessor>>,
     /// Whether a stop waits for all threads. Tenure's server exits instead of waiting for a long
     /// checkpoint.
     waits_for_workers: bool,
 }
 
-impl<M: StateMachine> std::fmt::Debug for RecoveredMember<M> {
+impl std::fmt::Debug for RecoveredMember {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RecoveredMember").finish_non_exhaustive()
     }
 }
 
-impl<M: StateMachine> RecoveredMember<M> {
+impl RecoveredMember {
     /// Binds the peer ports and recovers the data directory, without starting the member.
     ///
     /// # Errors
     ///
     /// Fails if the options or TLS files are invalid, a peer port cannot be bound, the data
     /// directory cannot be used, or a new member cannot join its cluster.
-    pub async fn open(options: Options, machine: M) -> Result<RecoveredMember<M>, StartError> {
+    pub async fn open(
+        options: Options,
+        machine: AnyMachine,
+    ) -> Result<RecoveredMember, StartError> {
         options.check()?;
         // Bind before recovery, so that members that are all started with
         // `Options::force_new_cluster` detect each other.
@@ -126,13 +147,13 @@ impl<M: StateMachine> RecoveredMember<M> {
     }
 
     /// The replica, with the state of its last snapshot.
-    pub fn replica(&self) -> &Replica<M> {
+    pub fn replica(&self) -> &Replica {
         &self.opened.started.replica
     }
 
     /// Returns the commands in the log after the last snapshot, which have not been applied yet.
-    pub fn unapplied_commands(&self) -> impl Iterator<Item = M::Command> {
-        self.opened.started.unapplied_commands()
+    pub fn unapplied_commands<M: StateMachine>(&self) -> impl Iterator<Item = M::Command> {
+        self.opened.started.unapplied_commands::<M>()
     }
 
     /// The [`Host`] on which the member runs.
@@ -162,7 +183,7 @@ impl<M: StateMachine> RecoveredMember<M> {
 
     /// Sets the transport that a member needs while it [migrates from another Raft
     /// implementation](tenure_raft::takeover).
-    pub fn follow(&mut self, predecessor: Box<dyn Predecessor<M>>) {
+    pub fn follow(&mut self, predecessor: Box<dyn Predecessor>) {
         self.predecessor = Some(predecessor);
     }
 
@@ -171,13 +192,13 @@ impl<M: StateMachine> RecoveredMember<M> {
     /// # Errors
     ///
     /// Fails if a thread cannot be started.
-    pub fn start(self, observer: impl Observer<M>) -> Result<Member<M>, StartError> {
-        self.spawn(Box::new(observer))
-            .map_err(|source| StartError::Io { what: "cannot start a thread", source })
+    pub fn start<M: StateMachine>(self, observer: impl Observer) -> Result<Member<M>, StartError> {
+        assert!(self.replica().machine_type().is::<M>(), "the member was opened with this machine");
+        self.spawn(Box::new(observer)).map(Member::new).map_err(no_thread)
     }
 
     #[expect(clippy::too_many_lines, reason = "it only connects the parts, in a fixed order")]
-    fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
+    fn spawn(self, observer: Box<dyn Observer>) -> io::Result<Arc<Shared>> {
         let RecoveredMember { options, opened, listeners, tls, http, predecessor, .. } = self;
         let Opened { started, member_disk } = opened;
         let Started { mut replica, log, checkpoints, .. } = started;
@@ -289,15 +310,12 @@ impl<M: StateMachine> RecoveredMember<M> {
             let replacing = replacement::serve(Arc::downgrade(&shared), replacements);
             tokio::spawn(replacing.instrument(shared.host.span()));
         }
-        Ok(Member { shared })
+        Ok(shared)
     }
 }
 
 /// Returns the URLs that take the place of those in the member list.
-fn moved_members<M: StateMachine>(
-    options: &Options,
-    replica: &Replica<M>,
-) -> BTreeMap<NodeId, Vec<Url>> {
+fn moved_members(options: &Options, replica: &Replica) -> BTreeMap<NodeId, Vec<Url>> {
     if !options.members_have_moved {
         return BTreeMap::new();
     }

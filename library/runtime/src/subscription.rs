@@ -160,7 +160,7 @@ impl<M: StateMachine<Event: Clone>, T: Send + 'static> Source for Subscriber<M, 
 }
 
 impl<M: StateMachine, T> Subscriber<M, T> {
-    fn reader(&self) -> impl FnOnce(&Replica<M>) -> (T, Index) + Send + use<M, T> {
+    fn reader(&self) -> impl FnOnce(&Replica) -> (T, Index) + Send + use<M, T> {
         let view = self.view.clone();
         move |replica| {
             (

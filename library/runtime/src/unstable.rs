@@ -2,7 +2,9 @@
 //! documentation, they may change in any release.
 
 pub use tenure_replica::identity::History;
-pub use tenure_replica::{ClusterEvent, MemberChange, MemberRecord, Notice, Replica};
+pub use tenure_replica::{
+    AnyMachine, ClusterEvent, MachineType, MemberChange, MemberRecord, Notice, Replica,
+};
 
 pub use crate::backup::CheckpointReader;
 pub use crate::backup::manifest::Manifest;

@@ -31,7 +31,7 @@ mod trace;
 pub use clock::Clock;
 pub use cluster::{Cluster, Launch, Member, Process, Workers, Workload, machine_of, peer_urls};
 pub use disks::Disks;
-pub use hosted::{AnyReplica, AnyReply, CheckpointTask, Hosted, Task};
+pub use hosted::{AnyReply, CheckpointTask, Hosted, Task};
 pub use modes::Modes;
 pub use network::Network;
 pub use pairs::missing_pairs;

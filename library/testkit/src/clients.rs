@@ -1,7 +1,6 @@
 //! The part of a run that knows the state machine's types: it starts members of either release,
 //! proposes commands, reads, and passes the results to the checker.
 
-use std::any::Any;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -11,14 +10,14 @@ use tenure_replica::{
     opaque_paths,
 };
 use tenure_sim_cluster::history::History;
-use tenure_sim_cluster::{AnyReplica, AnyReply, Hosted, Launch, Random};
+use tenure_sim_cluster::{AnyReply, Launch, Random};
 
 use crate::checker::Checker;
 use crate::directory::MemberDirectory;
 use crate::reference::{Reference, Subject, Testable, View};
 use crate::report::{Report, Violation, stopped};
 
-type Process = tenure_sim_cluster::Process<dyn AnyReplica, FrontEnd>;
+type Process = tenure_sim_cluster::Process<FrontEnd>;
 
 /// The state machine under test, with its clients and its checker.
 pub(crate) trait Application {
@@ -190,10 +189,11 @@ impl<Old: Testable, New: Testable> Application for Clients<'_, Old, New> {
         let front_end = FrontEnd { is_old, is_limited: may_roll_back, ..FrontEnd::default() };
         let path = self.directory(id).reopen().to_owned();
         let process = if is_old {
-            let (replica, workers) = launch.recover((self.old().subject.open)(&path))?;
+            let (replica, workers) = launch.recover((self.old().subject.open)(&path).into())?;
             Process::new(replica, workers, front_end)
         } else {
-            let (replica, workers) = launch.recover((self.checker.new.subject.open)(&path))?;
+            let (replica, workers) =
+                launch.recover((self.checker.new.subject.open)(&path).into())?;
             Process::new(replica, workers, front_end)
         };
         self.directory(id).after_sync();
@@ -319,10 +319,6 @@ impl<Old: Testable, New: Testable> Application for Clients<'_, Old, New> {
     }
 }
 
-fn downcast<M: Testable>(replica: &mut dyn AnyReplica) -> &mut Hosted<M> {
-    (replica as &mut dyn Any).downcast_mut().expect("the member runs this release")
-}
-
 fn propose<M: Testable>(
     process: &mut Process,
     now: Time,
@@ -330,7 +326,7 @@ fn propose<M: Testable>(
     conditions: Conditions,
 ) -> std::io::Result<RequestId> {
     let command = M::Command::decode(command)?;
-    Ok(downcast::<M>(&mut *process.replica).propose_if(now, &command, conditions))
+    Ok(process.replica.propose_if::<M>(now, &command, conditions))
 }
 
 /// Compares a member's state with that of `reference`, the fault-free instance of the state
@@ -340,7 +336,7 @@ fn check_state<M: Testable>(
     process: &mut Process,
     reference: &Reference<'_, M>,
 ) -> Result<(), Violation> {
-    let replica = downcast::<M>(&mut *process.replica);
+    let replica = &process.replica;
     let applied = replica.node().log().last_applied();
     if let Some((machine, index)) = replica.machine().zip(replica.machine_index())
         && process.front_end.compared != Some(applied)

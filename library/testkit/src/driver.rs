@@ -10,9 +10,7 @@ use tenure_raft::{Event as RaftEvent, Index, NodeId};
 use tenure_replica::{CheckpointDone, RecoveryError, RequestId};
 use tenure_sim_cluster::history::History;
 use tenure_sim_cluster::observation::{Fault, Observation};
-use tenure_sim_cluster::{
-    AnyReplica, AnyReply, CheckpointTask, Cluster, Launch, Process, Random, Workload,
-};
+use tenure_sim_cluster::{AnyReply, CheckpointTask, Cluster, Launch, Process, Random, Workload};
 
 use crate::clients::{Application, FrontEnd};
 use crate::plan::{self, ELECTION_TIMEOUT_US, REQUEST_TIMEOUT_US};
@@ -170,7 +168,6 @@ impl Driver<'_> {
 }
 
 impl Workload for Driver<'_> {
-    type Replica = dyn AnyReplica;
     type FrontEnd = FrontEnd;
     type Event = Event;
     type Activity<'a> = Infallible;
@@ -179,7 +176,7 @@ impl Workload for Driver<'_> {
         &mut self,
         launch: Launch,
         random: &mut Random,
-    ) -> Result<Process<dyn AnyReplica, FrontEnd>, RecoveryError> {
+    ) -> Result<Process<FrontEnd>, RecoveryError> {
         self.application.start(launch, self.may_roll_back, random)
     }
 
@@ -231,12 +228,7 @@ impl Workload for Driver<'_> {
         }
     }
 
-    fn observe(
-        &mut self,
-        _: u64,
-        _: &History,
-        observation: &Observation<'_, dyn AnyReplica, Infallible>,
-    ) {
+    fn observe(&mut self, _: u64, _: &History, observation: &Observation<'_, Infallible>) {
         let report = self.application.report();
         match *observation {
             Observation::Crashed { member, crash, .. } => {

@@ -8,7 +8,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, Configuration, Entry, Index, NodeId, Payload};
-use tenure_replica::{Codec, SnapshotReader, SnapshotWriter, State, StateMachine, command_bytes};
+use tenure_replica::{
+    AnyOutput, Codec, SnapshotReader, SnapshotWriter, State, StateMachine, command_bytes,
+};
 use tenure_sim_cluster::Random;
 
 use crate::directory::Directory;
@@ -63,7 +65,7 @@ pub(crate) struct Subject<M: StateMachine> {
 /// expected output and state after each entry.
 pub(crate) struct Reference<'a, M: StateMachine> {
     pub(crate) subject: &'a Subject<M>,
-    state: State<M>,
+    state: State,
     _directory: Directory,
     /// The result of each applied entry, by log index. Element 0 has the initial state.
     steps: Vec<Step<M::Output>>,
@@ -106,7 +108,7 @@ impl<'a, M: Testable> Reference<'a, M> {
     /// Generates a random command for the current state, and encodes it.
     pub(crate) fn generate(&self, random: &mut Random) -> io::Result<Bytes> {
         let mut bytes = Vec::new();
-        (self.subject.generate)(random, self.state.machine())
+        (self.subject.generate)(random, self.state.machine::<M>())
             .encode(&mut bytes)
             .map(|()| bytes.into())
     }
@@ -129,18 +131,20 @@ impl<'a, M: Testable> Reference<'a, M> {
             if let Payload::Command(bytes) = &entry.payload { command_bytes(bytes) } else { None };
         let is_due = index.0.is_multiple_of(ROUND_TRIP_ENTRIES) || index.0 < ROUND_TRIP_ENTRIES;
         let level_before = self.feature_level();
-        let open_view = M::DATABASE.filter(|_| is_due).map(|it| (it.view)(self.state.machine()));
+        let open_view =
+            M::DATABASE.filter(|_| is_due).map(|it| (it.view)(self.state.machine::<M>()));
         let output = self
             .state
             .replay(entry, before)
             .map_err(|error| Violation::Stopped(error.to_string()))?;
-        let view = (self.subject.view)(self.state.machine());
-        self.steps.push(Step { command, time, output: output.and_then(Result::ok), view });
+        let view = (self.subject.view)(self.state.machine::<M>());
+        let output = output.and_then(Result::ok).map(AnyOutput::downcast::<M>);
+        self.steps.push(Step { command, time, output, view });
         if let Some(open_view) = open_view {
             self.check_isolation(open_view, level_before)?;
         }
         if let Some((name, _)) =
-            self.subject.invariants.iter().find(|(_, holds)| !holds(self.state.machine()))
+            self.subject.invariants.iter().find(|(_, holds)| !holds(self.state.machine::<M>()))
         {
             let diff = diff(("before", &self.view(index.previous())), ("after", &self.view(index)));
             return Err(Violation::Invariant { name, entry: self.describe(index), diff });
@@ -233,10 +237,10 @@ impl<'a, M: Testable> Reference<'a, M> {
         &self,
         member: NodeId,
         index: Index,
-        output: Box<dyn Any>,
+        output: AnyOutput,
     ) -> Result<(), Violation> {
         let expected = &self.steps[index.0 as usize].output;
-        let found = Some(*output.downcast::<M::Output>().expect("the member runs this release"));
+        let found = Some(output.downcast::<M>());
         if *expected == found {
             Ok(())
         } else {
@@ -259,7 +263,7 @@ impl<'a, M: Testable> Reference<'a, M> {
     /// entry.
     pub(crate) fn is_timer_due(&self) -> bool {
         self.state
-            .machine()
+            .machine::<M>()
             .next_timer()
             .is_some_and(|at| self.steps.last().is_some_and(|last| at <= last.time))
     }
@@ -271,9 +275,9 @@ impl<'a, M: Testable> Reference<'a, M> {
         &self,
         newer: &Reference<'_, N>,
     ) -> Option<N::Command> {
-        let machine = newer.state.machine();
+        let machine = newer.state.machine::<N>();
         let command =
-            machine.on_timer(self.state.machine().next_timer().and(machine.next_timer())?)?;
+            machine.on_timer(self.state.machine::<M>().next_timer().and(machine.next_timer())?)?;
         let mut bytes = Vec::new();
         command.encode(&mut bytes).ok()?;
         let level = N::command_level(&command);

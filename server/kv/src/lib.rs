@@ -20,5 +20,6 @@ pub use endings::{Ending, Owner};
 pub use import::Import;
 pub use machine::{Compacted, Kv, Notification, Written};
 pub use renewals::{KeptAlive, RenewalBatch, Renewals};
+pub use tenure_replica::Replica;
 pub use values::{Salvaged, UnreadableValue, ValueCache, ValueOptions, ValueStatus};
-pub use view::{KvReplica, ReadPoint, Replica, Status};
+pub use view::{KvReplica, ReadPoint, Status};

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use tenure_raft::{ClusterTime, Term};
 use tenure_replica::takeover::Digest;
 use tenure_replica::{
-    ClusterEvent, Context, Notice, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
+    CloneMethods, ClusterEvent, Context, Notice, SnapshotFiles, SnapshotReader, SnapshotWriter,
+    StateMachine,
 };
 use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::znodes::{Outcome, TreeCommand};
@@ -302,6 +303,8 @@ impl StateMachine for Kv {
     /// Level 2 adds the migration of ZooKeeper's sessions.
     const FEATURE_LEVEL: u8 = 2;
     const STOPS_ON_DISAGREEMENT: bool = false;
+    const CLONE: Option<CloneMethods<Kv>> =
+        Some(CloneMethods { machine: Kv::clone, output: Written::clone });
 
     fn command_level(Proposal(command): &Proposal) -> Option<u8> {
         Some(if let Command::Znodes(command) = command { command.feature_level() } else { 1 })

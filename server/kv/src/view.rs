@@ -3,13 +3,10 @@
 use std::collections::BTreeSet;
 
 use tenure_raft::{ClusterTime, NodeId};
-use tenure_replica::ReplicaStatus;
+use tenure_replica::{Replica, ReplicaStatus};
 use tenure_store::{Alarm, AlarmKind, ApiVersion, OperationCounts, Revision, Snapshot, Store};
 
 use crate::{Kv, ValueStatus};
-
-/// A replica whose state machine is the key-value store.
-pub type Replica = tenure_replica::Replica<Kv>;
 
 /// An immutable view of the store for serving reads, with the time on the cluster's clock and the
 /// Raft term at which it was taken.

@@ -43,7 +43,7 @@ pub fn revision_target(revision: i64) -> Target {
 /// A state that was recovered from a backup. Its large values are in a temporary directory, which
 /// is removed when the state is dropped.
 pub struct ReplayedState {
-    replay: Replay<Kv, RealDisk>,
+    replay: Replay<RealDisk>,
     /// The restore point that identifies this state in the backup, and a time at which the cluster
     /// had this state.
     pub moment: Moment,
@@ -71,7 +71,7 @@ impl ReplayedState {
         })?;
         let restore = Restore::begin(
             RealDisk::open(directory.path()).map_err(StartError::from)?,
-            Kv::default(),
+            Kv::default().into(),
         )?
         .imitating_next_release(imitates_next_release());
         plan.max_unsaved_bytes = MAX_UNSAVED_BYTES;
@@ -81,7 +81,7 @@ impl ReplayedState {
 
     /// Returns a snapshot of the recovered keys, leases, users and znodes.
     pub fn state(&self) -> Snapshot {
-        self.replay.state().machine().store().snapshot()
+        self.replay.state().machine::<Kv>().store().snapshot()
     }
 
     /// Creates the data directory of a new member with this state.

@@ -24,7 +24,7 @@ pub fn initialize(config: &Config) -> Operation<'_, NodeId> {
     let options = config.member_options();
     let machine = Kv::default();
     Box::pin(config.host.off_thread(async {
-        let recovered = Box::pin(RecoveredMember::open(options, machine)).await?;
+        let recovered = Box::pin(RecoveredMember::open(options, machine.into())).await?;
         Ok(recovered.replica().identity().member_id)
     }))
 }
@@ -38,11 +38,9 @@ pub fn initialize(config: &Config) -> Operation<'_, NodeId> {
 pub fn force(config: &Config, replaced: History) -> Operation<'_, ()> {
     let options = config.member_options();
     let machine = Kv::default().with_keep_leases(config.keep_leases);
-    Box::pin(
-        config.host.off_thread(async move {
-            Box::pin(unstable::force(&options, machine, &replaced)).await
-        }),
-    )
+    Box::pin(config.host.off_thread(async move {
+        Box::pin(unstable::force(&options, machine.into(), &replaced)).await
+    }))
 }
 
 /// Reads the member's checkpoint and log.
@@ -50,9 +48,13 @@ pub fn force(config: &Config, replaced: History) -> Operation<'_, ()> {
 /// # Errors
 ///
 /// The future fails if the data directory is in use, or cannot be recovered.
-pub fn read_stopped(config: &Config) -> Operation<'_, Stopped<Kv>> {
+pub fn read_stopped(config: &Config) -> Operation<'_, Stopped> {
     let options = config.member_options();
-    Box::pin(config.host.off_thread(async move { inherit::read_stopped(&options, Kv::default()) }))
+    Box::pin(
+        config
+            .host
+            .off_thread(async move { inherit::read_stopped(&options, Kv::default().into()) }),
+    )
 }
 
 /// Looks for the running peers of the member with this record, or of one that has lost its data.

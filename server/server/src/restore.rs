@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use tenure_etcd::{RestoreError, RestoreOptions};
 use tenure_kv::{Import, Kv};
-use tenure_replica::FirstCheckpoint;
+use tenure_replica::{FirstCheckpoint, MachineType};
 use tenure_runtime::unstable::restore_member;
 use tenure_runtime::{StartError, Term};
 use tenure_store::Snapshot;
@@ -88,8 +88,8 @@ pub fn check_restorable(config: &Config) -> Result<(), ServeError> {
 async fn create_member(config: &Config, machine: Kv, term: Term) -> Result<(), ServeError> {
     let hash = machine.store().state_hash().0 ^ term.0;
     let load = |disk| async move {
-        FirstCheckpoint::import(disk, machine, term, hash).map_err(StartError::from)
+        FirstCheckpoint::import(disk, machine.into(), term, hash).map_err(StartError::from)
     };
-    restore_member(&config.member_options(), hash, load).await?;
+    restore_member(MachineType::of::<Kv>(), &config.member_options(), hash, load).await?;
     if config.host.is_simulated() { Ok(()) } else { Ok(config.layout().keep_etcd_out()?) }
 }

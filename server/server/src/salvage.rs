@@ -39,8 +39,8 @@ pub fn salvage(
     let options = Options::new("salvage", data_dir, "")
         .log_dir(wal_dir.map(Path::to_owned))
         .option_names(&FLAG_NAMES);
-    let Stopped { state, last, .. } = read_stopped(&options, Kv::default().salvaging())?;
-    let salvaged = state.machine().salvaged();
+    let Stopped { state, last, .. } = read_stopped(&options, Kv::default().salvaging().into())?;
+    let salvaged = state.machine::<Kv>().salvaged();
     let file = File::options().write(true).create_new(true).mode(0o600).open(output);
     let mut out = BufWriter::new(file.map_err(|source| failed("create", output, source))?);
     let written = tenure_etcd::write_snapshot(&salvaged.state, last.term.0, &mut out);

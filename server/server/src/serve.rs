@@ -134,7 +134,7 @@ async fn run_once(
     let values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
     let machine = Kv::default().with_values(values).with_keep_leases(config.keep_leases);
     // Reading a large directory must not block the caller's other tasks.
-    let recovery = Box::pin(RecoveredMember::open(options.clone(), machine));
+    let recovery = Box::pin(RecoveredMember::open(options.clone(), machine.into()));
     let mut recovered = config.host.off_thread(recovery).await?;
     // The guards against etcd must exist before the member votes or acknowledges anything.
     layout.as_ref().map_or(Ok(()), Layout::keep_etcd_out)?;

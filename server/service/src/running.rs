@@ -135,10 +135,7 @@ impl Running {
     /// # Errors
     ///
     /// If a thread or the member cannot be started.
-    pub fn start(
-        mut options: Options,
-        recovered: RecoveredMember<Kv>,
-    ) -> Result<Running, StartError> {
+    pub fn start(mut options: Options, recovered: RecoveredMember) -> Result<Running, StartError> {
         let has_all_users = has_all_users(&recovered);
         let store = recovered.replica().store().clone();
         let host = recovered.host().clone();
@@ -319,10 +316,10 @@ fn detect_unfitness(member: &Member<Kv>, options: &Options, tasks: &mut JoinSet<
 }
 
 /// Whether the member starts with all changes to users in its own log already applied.
-fn has_all_users(recovered: &RecoveredMember<Kv>) -> bool {
+fn has_all_users(recovered: &RecoveredMember) -> bool {
     let changes_users = |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
     !recovered.replica().applied_configuration().is_empty()
-        && !recovered.unapplied_commands().any(changes_users)
+        && !recovered.unapplied_commands::<Kv>().any(changes_users)
 }
 
 fn thread_error(source: io::Error) -> StartError {

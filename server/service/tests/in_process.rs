@@ -33,7 +33,8 @@ fn run_owner(options: Options, test: impl AsyncFnOnce(Running)) {
     runtime.unwrap().block_on(async {
         let host = Host::simulated(&SimulatedWorld::new(1).machine([10, 0, 0, 1]));
         let member = tenure_runtime::Options::new("a", "/data", "a=http://10.0.0.1:2380");
-        let recovered = RecoveredMember::open(member.host(host), Kv::default()).await.unwrap();
+        let recovered =
+            RecoveredMember::open(member.host(host), Kv::default().into()).await.unwrap();
         let running = Running::start(Options { bcrypt_cost: 4, ..options }, recovered).unwrap();
         running.service().read().await.unwrap();
         test(running).await;

@@ -9,7 +9,7 @@ mod locate;
 use futures_util::stream::{self, Stream, StreamExt};
 use tenure_disk::Disk;
 use tenure_raft::Entry;
-use tenure_replica::{Replay, Restore};
+use tenure_replica::{MachineType, Replay, Restore};
 use tenure_runtime::unstable::{Manifest, restore_member};
 use tenure_runtime::{Options, StartError, StateMachine};
 
@@ -180,10 +180,13 @@ impl ContinuousBackup {
                 ^ u64::from(point.hash.unwrap_or(0))
                 ^ point.index.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let load = |disk| async move {
-                let restore = Restore::begin(disk, machine)?;
-                backup.replay(&plan, restore, &mut ()).await.map(|(replay, _)| replay.finish())
+                let restore = Restore::begin(disk, machine.into())?;
+                backup
+                    .replay::<M, _>(&plan, restore, &mut ())
+                    .await
+                    .map(|(replay, _)| replay.finish())
             };
-            restore_member(&own, id, load).await.map(|()| point)
+            restore_member(MachineType::of::<M>(), &own, id, load).await.map(|()| point)
         };
         options.host.off_thread(restore).await
     }
@@ -214,9 +217,9 @@ impl ContinuousBackup {
     pub async fn replay<M: StateMachine, D: Disk>(
         &self,
         plan: &Plan,
-        mut restore: Restore<M, D>,
+        mut restore: Restore<D>,
         observer: &mut (impl Observer<M> + Send),
-    ) -> Result<(Replay<M, D>, Moment), ContinuousBackupError> {
+    ) -> Result<(Replay<D>, Moment), ContinuousBackupError> {
         let plan = &mut plan.clone();
         let manifest = self.fetch_any_base(plan, &mut restore, observer).await?;
         let base = plan.base();
@@ -283,7 +286,7 @@ impl ContinuousBackup {
     async fn fetch_any_base<M: StateMachine, D: Disk>(
         &self,
         plan: &mut Plan,
-        restore: &mut Restore<M, D>,
+        restore: &mut Restore<D>,
         observer: &mut (impl Observer<M> + Send),
     ) -> Result<Manifest, ContinuousBackupError> {
         loop {
@@ -303,7 +306,7 @@ impl ContinuousBackup {
     async fn fetch_base<M: StateMachine, D: Disk>(
         &self,
         plan: &Plan,
-        restore: &mut Restore<M, D>,
+        restore: &mut Restore<D>,
         observer: &mut (impl Observer<M> + Send),
     ) -> Result<Manifest, ContinuousBackupError> {
         let directory = plan.range.directory;
@@ -313,7 +316,7 @@ impl ContinuousBackup {
             .get_manifest(directory, base)
             .await
             .map_err(|why| plan.failure(Object::Base(base), why, None))?;
-        manifest.check_machine::<M>()?;
+        manifest.check_machine(MachineType::of::<M>())?;
         let mut parts = self
             .download((0..base.parts).map(|number| Name(directory, base.part(number))).collect());
         for number in 0..base.parts {
@@ -351,14 +354,14 @@ impl Target {
 }
 
 /// The state of a replay in progress.
-struct Replayer<'a, M, D: Disk> {
-    replay: Replay<M, D>,
+struct Replayer<'a, D: Disk> {
+    replay: Replay<D>,
     /// The time of the last applied entry, or of the base snapshot if no entry has been applied.
     time: Timestamp,
     plan: &'a Plan,
 }
 
-impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
+impl<D: Disk> Replayer<'_, D> {
     fn index(&self) -> u64 {
         self.replay.last().index.0
     }
@@ -384,7 +387,7 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
 
     /// Applies the entries of a log object that are not applied yet, stopping at the target.
     /// Verifies the log hash before the entries, and the state hash after the object's last entry.
-    fn apply(
+    fn apply<M: StateMachine>(
         &mut self,
         name: &LogName,
         log: Log,

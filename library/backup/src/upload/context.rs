@@ -81,7 +81,7 @@ impl<M: StateMachine> Context<M> {
         loop {
             let host = self.member.host().clone();
             let asked_at = Instant::now();
-            let read = move |replica: &Replica<M>| {
+            let read = move |replica: &Replica| {
                 let (position, cluster_time) = replica.position()?;
                 // The read is only guaranteed to include the writes that were acknowledged before
                 // it was requested, so backdate the sample to the time of the request.
@@ -105,9 +105,8 @@ impl<M: StateMachine> Context<M> {
     /// Returns the member's applied position and the current time, without contacting a quorum. The
     /// time is therefore only an upper bound of when the last applied entry was written.
     pub(super) async fn local_mark(&self) -> Option<Mark> {
-        let inspect = |replica: &Replica<M>| {
-            Some((replica.position()?.0, replica.node().log().applied_time()))
-        };
+        let inspect =
+            |replica: &Replica| Some((replica.position()?.0, replica.node().log().applied_time()));
         let (position, cluster_time) = self.member.inspect(inspect).await.ok()??;
         let time = Timestamp::from_unix(self.member.host().unix_time());
         Some(Mark { position, clock: ClockSample { term: Term(0), cluster_time, time } })

@@ -3,7 +3,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Index, NodeId, Payload};
 
@@ -13,8 +12,8 @@ use crate::identity::HistoryId;
 use crate::machine::schema::Schema;
 use crate::machine::sessions::{Seen, SessionTable};
 use crate::machine::{
-    ClusterEvent, Context, Effects, Notice, SnapshotReader, SnapshotWriter, StateMachine,
-    StateReplaced, Transaction,
+    AnyMachine, AnyOutput, AnyTransaction, ClusterEvent, Command, Context, Effects, EntryContext,
+    MachineType, Notice, SnapshotReader, SnapshotWriter, StateReplaced,
 };
 use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::proposal::command::{Body, Conditions};
@@ -22,17 +21,17 @@ use crate::request::Failure;
 use crate::state::State;
 
 /// The receiver of the state machine's commands.
-pub(super) enum Target<'a, M: StateMachine> {
+pub(super) enum Target<'a> {
     /// The machine, in the event loop.
-    EventLoop(&'a mut M),
+    EventLoop(&'a mut AnyMachine),
     /// The machine, on a thread that may block.
-    Worker(&'a mut M),
+    Worker(&'a mut AnyMachine),
     /// An open transaction of the machine's database.
-    Transaction(&'a mut dyn Transaction<M>),
+    Transaction(&'a mut dyn AnyTransaction),
 }
 
-impl<M: StateMachine> Target<'_, M> {
-    pub(super) fn machine(&mut self) -> Option<&mut M> {
+impl Target<'_> {
+    pub(super) fn machine(&mut self) -> Option<&mut AnyMachine> {
         match self {
             Target::EventLoop(machine) | Target::Worker(machine) => Some(machine),
             Target::Transaction(_) => None,
@@ -50,23 +49,24 @@ impl<M: StateMachine> Target<'_, M> {
         }
     }
 
+    /// Returns the output only if the entry is awaited.
     fn apply(
         &mut self,
-        context: &mut Context<M::Event>,
-        command: &M::Command,
-    ) -> Result<M::Output, ApplyError> {
+        context: &mut EntryContext<'_>,
+        command: &dyn Command,
+    ) -> Result<Option<AnyOutput>, ApplyError> {
         match self {
             Target::EventLoop(machine) => Ok(machine.apply(context, command)),
             Target::Worker(machine) => machine.try_apply(context, command).map_err(|error| {
-                let id = tenure_raft::EntryId::new(context.index, context.term);
+                let id = tenure_raft::EntryId::new(context.entry.index, context.entry.term);
                 ApplyError::Unreadable { id, why: error.to_string() }
             }),
             Target::Transaction(it) => Ok(it.apply(context, command).map_err(failed("apply"))?),
         }
     }
 
-    fn on_upgrade(&mut self, context: &mut Context<M::Event>) -> Result<(), ApplyError> {
-        let level = context.feature_level;
+    fn on_upgrade(&mut self, context: &mut EntryContext<'_>) -> Result<(), ApplyError> {
+        let level = context.entry.feature_level;
         let result = match self {
             Target::EventLoop(machine) | Target::Worker(machine) => machine.on_upgrade(context),
             Target::Transaction(it) => it.on_upgrade(context),
@@ -76,37 +76,46 @@ impl<M: StateMachine> Target<'_, M> {
 }
 
 /// The parts of a [`State`], borrowed separately, because a transaction borrows the machine.
-pub(super) struct Executor<'a, M: StateMachine> {
-    pub(super) target: Target<'a, M>,
+pub(super) struct Executor<'a> {
+    pub(super) target: Target<'a>,
     pub(super) cluster: &'a mut ClusterState,
     pub(super) sessions: &'a mut Arc<SessionTable>,
     pub(super) database: &'a mut Ledger,
     pub(super) applied_index: &'a mut Index,
-    pub(super) effects: &'a mut Effects,
+    pub(super) machine_type: &'static MachineType,
     /// The number of entries between two comparisons of the members' states.
     pub(super) compare_entries: u64,
 }
 
-impl<M: StateMachine> State<M> {
+impl State {
     /// Applies the next entry in the event loop. Only an upgrade can fail.
     pub(crate) fn apply(
         &mut self,
         committed: &Committed,
-        decoded: Decoded<M::Command>,
+        decoded: Decoded,
         compare_entries: u64,
         effects: &mut Effects,
-    ) -> Result<Outcome<M::Output>, ApplyError> {
+    ) -> Result<Outcome, ApplyError> {
         let State { machine, cluster, sessions, database, applied_index, .. } = self;
+        let machine_type = machine.machine_type();
         let target = Target::EventLoop(machine);
-        Executor { target, cluster, sessions, database, applied_index, effects, compare_entries }
-            .apply(committed, decoded)
+        Executor {
+            target,
+            cluster,
+            sessions,
+            database,
+            applied_index,
+            machine_type,
+            compare_entries,
+        }
+        .apply(committed, decoded, effects)
     }
 }
 
-impl<M: StateMachine> Executor<'_, M> {
+impl Executor<'_> {
     /// Whether the machine's database contains the entry at `index` already.
     pub(super) fn has_stored(&self, index: Index) -> bool {
-        M::HAS_DATABASE && self.database.contains(index)
+        self.machine_type.has_database && self.database.contains(index)
     }
 
     /// Applies the next entry. The new state depends only on the old state and the entry (paper
@@ -114,18 +123,20 @@ impl<M: StateMachine> Executor<'_, M> {
     pub(super) fn apply(
         &mut self,
         committed: &Committed,
-        decoded: Decoded<M::Command>,
-    ) -> Result<Outcome<M::Output>, ApplyError> {
+        decoded: Decoded,
+        effects: &mut Effects,
+    ) -> Result<Outcome, ApplyError> {
         let &Committed { ref entry, ref removed, is_awaited, is_replay } = committed;
         let id = entry.id;
         let index = entry.id.index;
         assert_eq!(index, self.applied_index.next(), "entries are applied in order");
-        let is_written = needs_transaction::<M>(decoded.as_ref()) && !self.has_stored(index);
+        let is_written =
+            needs_transaction(self.machine_type, decoded.as_ref()) && !self.has_stored(index);
         let (proposal, body) = decoded.unzip();
         let changes_cluster = matches!(entry.payload, Payload::Configuration(_))
             || matches!(body, Some(Body::Cluster(_)));
         let before_bytes = self.target.size_bytes();
-        let mut context = Context {
+        let context = Context {
             index,
             term: id.term,
             time: entry.time,
@@ -134,12 +145,13 @@ impl<M: StateMachine> Executor<'_, M> {
             is_replay,
             ..Context::default()
         };
+        let mut context = EntryContext { entry: context, effects };
         while let Some(expired) = self.sessions.first_expired(entry.time) {
             Arc::make_mut(self.sessions).evict(expired);
         }
         let output = name_index_in_panic(index, || match body {
             Some(Body::Machine(command)) => {
-                self.execute(&mut context, &command, Conditions::from_entry(entry))
+                self.execute(&mut context, command.erased(), Conditions::from_entry(entry))
             }
             body => {
                 let command = body.and_then(Body::into_cluster_command);
@@ -149,7 +161,6 @@ impl<M: StateMachine> Executor<'_, M> {
                 Ok(is_close.then_some(Err(Failure::SessionExpired)))
             }
         })?;
-        self.effects.collect(&mut context);
         *self.applied_index = index;
         self.cluster.hash_entry(entry);
         if is_written {
@@ -180,29 +191,33 @@ impl<M: StateMachine> Executor<'_, M> {
         // Inherited states are expected to differ until one is chosen.
         is_due
             && !matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
-            && !self.cluster.may_hash_differently::<M>()
+            && !self.cluster.may_hash_differently(self.machine_type)
             && !self.has_stored(index.next())
     }
 
     /// Applies a state machine command if its preconditions on the term and the client session
-    /// hold, and returns the output or the failure. Returns `None` if the machine's database
-    /// already contains the entry.
+    /// hold, and returns the output or the failure. Returns `None` if nobody uses the output, or
+    /// the machine's database already contains the entry.
     fn execute(
         &mut self,
-        context: &mut Context<M::Event>,
-        command: &M::Command,
+        context: &mut EntryContext<'_>,
+        command: &dyn Command,
         Conditions { term, session }: Conditions,
-    ) -> Result<Option<Result<M::Output, Failure>>, ApplyError> {
-        let session = session.zip(M::SESSIONS.0);
+    ) -> Result<Option<Result<AnyOutput, Failure>>, ApplyError> {
+        let session = if self.machine_type.has_sessions() { session } else { None };
         let earlier = match &session {
-            _ if term.is_some_and(|term| term != context.term) => Some(Err(Failure::LeaderChanged)),
+            _ if term.is_some_and(|term| term != context.entry.term) => {
+                Some(Err(Failure::LeaderChanged))
+            }
             None => None,
-            Some(((id, sequence), codec)) => {
-                match self.sessions.seen(*id, *sequence, context.index) {
+            Some((id, sequence)) => {
+                match self.sessions.seen(*id, *sequence, context.entry.index) {
                     Seen::New => None,
                     Seen::Applied(output) => {
                         let output = match output {
-                            Some(bytes) if context.is_awaited => (codec.decode)(bytes).ok(),
+                            Some(bytes) if context.entry.is_awaited => {
+                                self.machine_type.decode_output(bytes)
+                            }
                             _ => None,
                         };
                         Some(output.ok_or(Failure::OutputLost))
@@ -224,24 +239,25 @@ impl<M: StateMachine> Executor<'_, M> {
         }
         // Every member stores the last output of a session, so the machine must produce the output
         // even if no client waits here.
-        context.is_awaited |= session.is_some();
-        let is_new = !self.has_stored(context.index);
-        let output = is_new.then(|| self.target.apply(context, command)).transpose()?;
-        if let Some((session, codec)) = session {
-            let mut buffer = Vec::new();
+        context.entry.is_awaited |= session.is_some();
+        let is_new = !self.has_stored(context.entry.index);
+        let output = if is_new { self.target.apply(context, command)? } else { None };
+        if let Some(session) = session {
             let encoded = match &output {
-                Some(output) => {
-                    (codec.encode)(output, &mut buffer).ok().map(|()| Bytes::from(buffer))
-                }
-                None => self.database.take_output(context.index),
+                Some(output) => output.encode(),
+                None => self.database.take_output(context.entry.index),
             };
-            if M::HAS_DATABASE
+            if self.machine_type.has_database
                 && is_new
                 && let Some(bytes) = &encoded
             {
-                self.database.store_output(context.index, bytes);
+                self.database.store_output(context.entry.index, bytes);
             }
-            Arc::make_mut(self.sessions).record(session, (context.index, context.time), encoded);
+            Arc::make_mut(self.sessions).record(
+                session,
+                (context.entry.index, context.entry.time),
+                encoded,
+            );
         }
         Ok(output.map(Ok))
     }
@@ -250,7 +266,7 @@ impl<M: StateMachine> Executor<'_, M> {
     /// metadata (`ClusterCommand`), a configuration or a no-op.
     fn change(
         &mut self,
-        context: &mut Context<M::Event>,
+        context: &mut EntryContext<'_>,
         command: Option<ClusterCommand>,
         removed: &[NodeId],
     ) -> Result<(), ApplyError> {
@@ -258,11 +274,13 @@ impl<M: StateMachine> Executor<'_, M> {
             Some(ClusterCommand::RaiseLevel { level, history_id, schema }) => {
                 self.cluster.history_id = self.cluster.history_id.or(HistoryId::new(history_id));
                 if level > self.cluster.level {
-                    if !self.has_stored(context.index) && level <= M::FEATURE_LEVEL {
+                    if !self.has_stored(context.entry.index)
+                        && level <= self.machine_type.feature_level
+                    {
                         self.upgrade(context, level, &schema)?;
                     }
                     if let Some(limits) = schema.session_limits {
-                        Arc::make_mut(self.sessions).set_limits(limits, context.time);
+                        Arc::make_mut(self.sessions).set_limits(limits, context.entry.time);
                     }
                     (self.cluster.level, self.cluster.schema) = (level, schema);
                 }
@@ -273,7 +291,7 @@ impl<M: StateMachine> Executor<'_, M> {
                 ClusterEvent::Diverged(id)
             }
             Some(ClusterCommand::Disagreement) => {
-                self.cluster.disagrees = M::STOPS_ON_DISAGREEMENT;
+                self.cluster.disagrees = self.machine_type.stops_on_disagreement;
                 ClusterEvent::Disagreement
             }
             Some(ClusterCommand::Settle { data_hash, is_confirmed, .. }) => {
@@ -287,7 +305,7 @@ impl<M: StateMachine> Executor<'_, M> {
                 ClusterEvent::NoOp
             }
             Some(ClusterCommand::CloseSession(id)) => {
-                Arc::make_mut(self.sessions).close(id, context.index, context.time);
+                Arc::make_mut(self.sessions).close(id, context.entry.index, context.entry.time);
                 ClusterEvent::NoOp
             }
             Some(ClusterCommand::Confirm) => {
@@ -314,7 +332,7 @@ impl<M: StateMachine> Executor<'_, M> {
     /// Upgrades the state machine from the cluster's feature level to the higher `level`.
     fn upgrade(
         &mut self,
-        context: &mut Context<M::Event>,
+        context: &mut EntryContext<'_>,
         level: u8,
         schema: &Schema,
     ) -> Result<(), ApplyError> {
@@ -322,21 +340,21 @@ impl<M: StateMachine> Executor<'_, M> {
         // different time, so the values of those fields differ between members. Saving and loading
         // the state now resets them on all members. If that fails, the state is unchanged, and
         // stopping would not help: a rollback is no longer possible.
-        let older = self.cluster.older_state::<M>();
+        let older = self.cluster.older_state(self.machine_type);
         if older.is_some_and(|older| schema.state.is_known() && *older != *schema.state)
             && let Some(machine) = self.target.machine()
         {
             let mut bytes = Vec::new();
-            let mut out = SnapshotWriter::new(&mut bytes, context.feature_level);
+            let mut out = SnapshotWriter::new(&mut bytes, context.entry.feature_level);
             out.older = older;
             if machine.save(&mut out).is_ok() {
-                let _ =
-                    machine.load(&mut SnapshotReader::new(&mut &bytes[..], context.feature_level));
-                self.effects.notices.push(Notice::new(context.index, StateReplaced));
+                let _ = machine
+                    .load(&mut SnapshotReader::new(&mut &bytes[..], context.entry.feature_level));
+                context.effects.notices.push(Notice::new(context.entry.index, StateReplaced));
             }
         }
-        while context.feature_level < level {
-            context.feature_level += 1;
+        while context.entry.feature_level < level {
+            context.entry.feature_level += 1;
             self.target.on_upgrade(context)?;
         }
         Ok(())

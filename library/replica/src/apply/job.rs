@@ -7,7 +7,7 @@ use tenure_raft::{Configuration, Entry, Payload};
 use super::executor::{Executor, Target};
 use super::{ApplyError, Committed, Outcome, decode, needs_transaction, removed_between};
 use crate::FeatureLevel;
-use crate::machine::{Effects, StateMachine};
+use crate::machine::{AnyOutput, Effects};
 use crate::membership::cluster_state::ClusterCommand;
 use crate::proposal::command;
 use crate::request::Failure;
@@ -15,8 +15,8 @@ use crate::state::State;
 
 /// A batch of committed entries for a worker to apply, with the state to apply them to.
 #[derive(Clone, Debug)]
-pub struct ApplyJob<M> {
-    pub(crate) state: Box<State<M>>,
+pub struct ApplyJob {
+    pub(crate) state: Box<State>,
     pub(crate) entries: VecDeque<Committed>,
     pub(crate) level: FeatureLevel,
     pub(crate) compare_entries: u64,
@@ -28,9 +28,9 @@ pub struct ApplyJob<M> {
 
 /// The results of an [`ApplyJob`].
 #[derive(Clone, Debug)]
-pub struct ApplyDone<M: StateMachine> {
-    pub(crate) state: Box<State<M>>,
-    pub(crate) outcomes: Vec<Outcome<M::Output>>,
+pub struct ApplyDone {
+    pub(crate) state: Box<State>,
+    pub(crate) outcomes: Vec<Outcome>,
     pub(crate) effects: Effects,
     /// The entries that were not applied.
     pub(crate) remaining: VecDeque<Committed>,
@@ -38,12 +38,12 @@ pub struct ApplyDone<M: StateMachine> {
     pub error: Option<ApplyError>,
 }
 
-impl<M: StateMachine> ApplyJob<M> {
+impl ApplyJob {
     /// Applies the entries in order. Stops early after an error, before an entry that the replica
     /// must check first, or when the state machine's `unsaved_bytes` reach the job's limit. In a
     /// database, the entries are one transaction.
     #[must_use]
-    pub fn run(self) -> ApplyDone<M> {
+    pub fn run(self) -> ApplyDone {
         let ApplyJob { mut state, mut entries, level, compare_entries, max_unsaved_bytes } = self;
         let count = entries.iter().take_while(|it| !needs_admission(&it.entry)).count();
         let outcomes = Vec::with_capacity(count);
@@ -73,11 +73,11 @@ fn needs_admission(entry: &Entry) -> bool {
 }
 
 /// The entries of a job, and the outcomes of those that have been applied.
-struct Progress<'a, O> {
+struct Progress<'a> {
     entries: &'a [Committed],
     level: FeatureLevel,
     max_unsaved_bytes: u64,
-    outcomes: Vec<Outcome<O>>,
+    outcomes: Vec<Outcome>,
 }
 
 /// The reason why an executor has stopped without an error.
@@ -87,20 +87,21 @@ enum Stop {
     NeedsTransaction,
 }
 
-impl<O> Progress<'_, O> {
-    fn apply<M: StateMachine<Output = O>>(
+impl Progress<'_> {
+    fn apply(
         &mut self,
-        mut executor: Executor<'_, M>,
+        mut executor: Executor<'_>,
+        effects: &mut Effects,
     ) -> Result<Stop, ApplyError> {
         while let Some(committed) = self.entries.get(self.outcomes.len()) {
-            let decoded = decode::<M>(&committed.entry, self.level)?;
-            if needs_transaction::<M>(decoded.as_ref())
+            let decoded = decode(executor.machine_type, &committed.entry, self.level)?;
+            if needs_transaction(executor.machine_type, decoded.as_ref())
                 && !executor.has_stored(committed.entry.id.index)
                 && executor.target.machine().is_some()
             {
                 return Ok(Stop::NeedsTransaction);
             }
-            self.outcomes.push(executor.apply(committed, decoded)?);
+            self.outcomes.push(executor.apply(committed, decoded, effects)?);
             let unsaved_bytes = executor.target.machine().map_or(0, |it| it.unsaved_bytes());
             if unsaved_bytes >= self.max_unsaved_bytes || executor.database.is_receipt_full() {
                 break;
@@ -110,7 +111,7 @@ impl<O> Progress<'_, O> {
     }
 }
 
-impl<M: StateMachine> State<M> {
+impl State {
     /// Applies the next committed entry without a replica, for tools and checkers, and returns the
     /// result of its command, if any. `before` is the configuration in force before the entry.
     ///
@@ -121,7 +122,7 @@ impl<M: StateMachine> State<M> {
         &mut self,
         entry: Entry,
         before: &Configuration,
-    ) -> Result<Option<Result<M::Output, Failure>>, ApplyError> {
+    ) -> Result<Option<Result<AnyOutput, Failure>>, ApplyError> {
         self.replay_if(entry, before, true)
     }
 
@@ -132,14 +133,14 @@ impl<M: StateMachine> State<M> {
         entry: Entry,
         before: &Configuration,
         is_awaited: bool,
-    ) -> Result<Option<Result<M::Output, Failure>>, ApplyError> {
+    ) -> Result<Option<Result<AnyOutput, Failure>>, ApplyError> {
         let removed = match &entry.payload {
             Payload::Configuration(configuration) => removed_between(before, configuration),
             Payload::Empty | Payload::Command(_) => Vec::new(),
         };
         let mut batch = Progress {
             entries: &[Committed { entry, removed, is_awaited, is_replay: true }],
-            level: FeatureLevel(M::FEATURE_LEVEL),
+            level: FeatureLevel(self.machine_type().feature_level),
             max_unsaved_bytes: u64::MAX,
             outcomes: Vec::new(),
         };
@@ -150,11 +151,12 @@ impl<M: StateMachine> State<M> {
     /// Applies entries, from the first that changes a database on in one transaction.
     fn apply_batch(
         &mut self,
-        batch: &mut Progress<'_, M::Output>,
+        batch: &mut Progress<'_>,
         compare_entries: u64,
         effects: &mut Effects,
     ) -> Result<(), ApplyError> {
         let State { machine, cluster, sessions, database, applied_index, .. } = self;
+        let machine_type = machine.machine_type();
         let target = Target::Worker(machine);
         let executor = Executor {
             target,
@@ -162,10 +164,10 @@ impl<M: StateMachine> State<M> {
             sessions,
             database,
             applied_index,
-            effects,
+            machine_type,
             compare_entries,
         };
-        if batch.apply(executor)? == Stop::Finished {
+        if batch.apply(executor, effects)? == Stop::Finished {
             return Ok(());
         }
         database.write(machine, |database, transaction| {
@@ -176,10 +178,10 @@ impl<M: StateMachine> State<M> {
                 sessions,
                 database,
                 applied_index,
-                effects,
+                machine_type,
                 compare_entries,
             };
-            batch.apply(executor).map(drop)
+            batch.apply(executor, effects).map(drop)
         })
     }
 }

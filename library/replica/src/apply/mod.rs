@@ -13,7 +13,7 @@ pub use self::job::{ApplyDone, ApplyJob};
 use crate::FeatureLevel;
 use crate::database::DatabaseError;
 use crate::identity::{HistoryId, LogDigest};
-use crate::machine::StateMachine;
+use crate::machine::{AnyOutput, MachineType};
 use crate::membership::cluster_state::{ClusterCommand, ClusterState};
 use crate::proposal::command::{self, Body, CommandError, ProposalId};
 use crate::request::Failure;
@@ -32,7 +32,7 @@ pub(crate) struct Committed {
 }
 
 /// The proposal id and the decoded command of an entry; `None` for an entry without a command.
-pub(crate) type Decoded<C> = Option<(ProposalId, Body<C>)>;
+pub(crate) type Decoded = Option<(ProposalId, Body)>;
 
 /// The error for a log entry that this release cannot execute.
 ///
@@ -52,20 +52,24 @@ pub struct NotUnderstood {
 
 /// Decodes the command of an entry. Fails if the command is malformed, or needs a feature level
 /// above `level`.
-pub(crate) fn decode<M: StateMachine>(
+pub(crate) fn decode(
+    machine_type: &MachineType,
     entry: &Entry,
     level: FeatureLevel,
-) -> Result<Decoded<M::Command>, NotUnderstood> {
+) -> Result<Decoded, NotUnderstood> {
     let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
-    command::decode::<M>(bytes, level).map(Some).map_err(|why| NotUnderstood { id: entry.id, why })
+    command::decode(machine_type, bytes, level)
+        .map(Some)
+        .map_err(|why| NotUnderstood { id: entry.id, why })
 }
 
 /// Whether the entry is applied in a transaction of the machine's database. Other entries leave the
 /// database alone, so an idle cluster does not write to it.
-pub(crate) fn needs_transaction<M: StateMachine>(
-    decoded: Option<&(ProposalId, Body<M::Command>)>,
+pub(crate) fn needs_transaction(
+    machine_type: &MachineType,
+    decoded: Option<&(ProposalId, Body)>,
 ) -> bool {
-    M::HAS_DATABASE
+    machine_type.has_database
         && matches!(
             decoded,
             Some((_, Body::Machine(_) | Body::Cluster(ClusterCommand::RaiseLevel { .. })))
@@ -83,7 +87,7 @@ pub(crate) fn removed_between(
 
 /// The result of applying one entry.
 #[derive(Clone, Debug)]
-pub(crate) struct Outcome<O> {
+pub(crate) struct Outcome {
     pub(crate) id: EntryId,
     pub(crate) entry_bytes: usize,
     /// The size of the state in bytes, before and after the entry.
@@ -93,7 +97,7 @@ pub(crate) struct Outcome<O> {
     /// The proposal that the entry came from.
     pub(crate) proposal: Option<ProposalId>,
     /// The output, if a client of this member waits for it.
-    pub(crate) output: Option<Result<O, Failure>>,
+    pub(crate) output: Option<Result<AnyOutput, Failure>>,
     /// Whether the entry may have changed the configuration or the cluster's metadata
     /// (`ClusterState`).
     pub(crate) changes_cluster: bool,

@@ -8,13 +8,13 @@ use crate::state::{Position, State};
 
 /// A job for the checkpoint worker.
 #[derive(Clone, Debug)]
-pub enum CheckpointJob<M> {
+pub enum CheckpointJob {
     /// Write a checkpoint of the state to disk.
     Take {
         /// The checkpoint's metadata: its last entry, time and configuration.
         snapshot: Snapshot,
         /// The state after the checkpoint's last entry.
-        state: Box<State<M>>,
+        state: Box<State>,
         /// The checkpoints that must be kept because a follower or a backup is reading them.
         sent: Vec<EntryId>,
         /// Data files that the application could not read.
@@ -51,7 +51,7 @@ pub enum CheckpointJob<M> {
         snapshot: Snapshot,
         /// The state to load the checkpoint into. An incremental checkpoint builds on this state,
         /// and a complete checkpoint replaces it.
-        state: Box<State<M>>,
+        state: Box<State>,
     },
     /// Reserve disk space for the next checkpoint.
     Reserve {
@@ -67,17 +67,17 @@ pub enum CheckpointJob<M> {
         /// The repair request, in the state machine's format.
         request: Bytes,
         /// The state to read from.
-        state: Box<State<M>>,
+        state: Box<State>,
     },
     /// Make or remove a copy of the state machine's database.
-    Copy(CopyJob<M>),
+    Copy(CopyJob),
 }
 
 /// A job for the copies of a state machine's database, which followers and backups read.
 #[derive(Clone, Debug)]
-pub enum CopyJob<M> {
+pub enum CopyJob {
     /// Open a [view](crate::Database::view) of this state, which is the newest checkpoint's.
-    OpenView(Box<State<M>>),
+    OpenView(Box<State>),
     /// Write the open view to a file, and add that file to the newest checkpoint.
     Write,
     /// Remove the copy of the checkpoint with this last entry.
@@ -107,13 +107,13 @@ pub enum CopyDone {
 
 /// The result of a [`CheckpointJob`], with the state that the worker returns to the replica.
 #[derive(Clone, Debug)]
-pub struct CheckpointOutcome<M> {
+pub struct CheckpointOutcome {
     /// The description of the result.
     pub done: CheckpointDone,
     /// The state that the job has saved or installed, or the replica's only copy of the state if
     /// the job borrowed it. `None` if the job had no state, or only a copy that is no longer
     /// needed.
-    pub state: Option<Box<State<M>>>,
+    pub state: Option<Box<State>>,
 }
 
 /// The result of a [`CheckpointJob`].

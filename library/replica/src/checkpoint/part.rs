@@ -25,7 +25,7 @@ use tenure_raft::Index;
 
 use crate::machine::receipt::Stamp;
 use crate::machine::sessions::SessionTable;
-use crate::machine::{SnapshotReader, SnapshotWriter, StateMachine, View};
+use crate::machine::{MachineType, SnapshotReader, SnapshotWriter, View};
 use crate::membership::cluster_state::ClusterState;
 use crate::state::State;
 
@@ -58,8 +58,8 @@ pub(crate) enum PartError {
 
 /// Encodes `state` as a header and a snapshot in checksummed blocks, and passes each block to
 /// `sink`. With `since`, only the changes after that `StateMachine::cursor` are saved.
-pub(crate) fn save<M: StateMachine>(
-    state: &State<M>,
+pub(crate) fn save(
+    state: &State,
     since: Option<u128>,
     sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> Result<(), PartError> {
@@ -69,7 +69,7 @@ pub(crate) fn save<M: StateMachine>(
     writer.block.put_u8(since.is_none().into());
     writer.block.put_u128_le(since.unwrap_or(0));
     writer.block.put_u64_le(state.database.stamp.index.0);
-    if M::HAS_DATABASE {
+    if state.machine_type().has_database {
         writer.block.put_u64_le(state.database.stamp.hash);
     }
     state.cluster.encode(&mut writer.block);
@@ -78,7 +78,11 @@ pub(crate) fn save<M: StateMachine>(
     writer.end_block();
     let saved = if has_sessions { state.sessions.save(&mut writer) } else { Ok(()) };
     let saved = saved.and_then(|()| {
-        if M::HAS_DATABASE { Ok(()) } else { state.save_machine(since, &mut writer) }
+        if state.machine_type().has_database {
+            Ok(())
+        } else {
+            state.save_machine(since, &mut writer)
+        }
     });
     writer.finish(saved)
 }
@@ -184,12 +188,15 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
     /// Verifies the checksums of all saved snapshots (parts) in the file. Returns the
     /// `StateMachine::cursor` after which the changes of the first part begin (`None` for a whole
     /// state), and the header of the last part.
-    pub(crate) fn verify<M: StateMachine>(&mut self) -> Result<(Option<u128>, Header), PartError> {
-        let mut last = self.begin_part::<M>()?;
+    pub(crate) fn verify(
+        &mut self,
+        machine_type: &MachineType,
+    ) -> Result<(Option<u128>, Header), PartError> {
+        let mut last = self.begin_part(machine_type)?;
         let since = last.since;
         self.end_part()?;
         while self.offset < self.len_bytes {
-            last = self.begin_part::<M>()?;
+            last = self.begin_part(machine_type)?;
             self.end_part()?;
         }
         Ok((since, last))
@@ -197,12 +204,12 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
 
     /// Loads all saved snapshots (parts) in the file into `state`, in order. A file from another
     /// member may have increments that the state already contains, which are skipped.
-    pub(crate) fn load<M: StateMachine>(&mut self, state: &mut State<M>) -> Result<(), PartError> {
+    pub(crate) fn load(&mut self, state: &mut State) -> Result<(), PartError> {
         while self.offset < self.len_bytes {
             let Header { applied_index, since, stamp, cluster, has_sessions, .. } =
-                self.begin_part::<M>()?;
+                self.begin_part(state.machine_type())?;
             let is_new = since.is_none() || applied_index > state.applied_index;
-            let is_needed = is_new && !M::HAS_DATABASE;
+            let is_needed = is_new && !state.machine_type().has_database;
             let empty = SessionTable::new(cluster.schema.session_limits);
             let sessions = if has_sessions { empty.load(self) } else { Ok(empty) };
             if is_new {
@@ -229,10 +236,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
     }
 
     /// Loads the file that [`save_copy`] has written into the database of `state`.
-    pub(crate) fn load_copy<M: StateMachine>(
-        &mut self,
-        state: &mut State<M>,
-    ) -> Result<(), PartError> {
+    pub(crate) fn load_copy(&mut self, state: &mut State) -> Result<(), PartError> {
         self.next_block()?;
         self.taken = self.payload.len();
         let mut input = SnapshotReader::new(self, state.feature_level());
@@ -242,7 +246,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         check_all_read(unread_bytes)
     }
 
-    fn begin_part<M: StateMachine>(&mut self) -> Result<Header, PartError> {
+    fn begin_part(&mut self, machine_type: &MachineType) -> Result<Header, PartError> {
         self.part_crc = 0;
         self.next_block()?;
         self.taken = self.payload.len();
@@ -253,7 +257,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let is_whole = input.try_get_u8().ok()? != 0;
             let since = input.try_get_u128_le().ok()?;
             let index = Index(input.try_get_u64_le().ok()?);
-            let hash = if M::HAS_DATABASE { input.try_get_u64_le().ok()? } else { 0 };
+            let hash = if machine_type.has_database { input.try_get_u64_le().ok()? } else { 0 };
             let cluster = ClusterState::decode(&mut input)?;
             matches!(input, [] | [1]).then_some(Header {
                 has_sessions: !input.is_empty(),
@@ -351,7 +355,7 @@ mod tests {
         let mut state = State::new(Text("old".into()), Index(0));
         SegmentReader::new(&disk.open("segment").expect("it is there"), bytes.len() as u64)
             .load(&mut state)?;
-        Ok((state.machine.0, state.applied_index.0))
+        Ok((state.machine.downcast::<Text>().0, state.applied_index.0))
     }
 
     #[test]

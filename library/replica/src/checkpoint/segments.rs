@@ -16,7 +16,7 @@
 use tenure_raft::EntryId;
 
 use crate::checkpoint::files::{FileName, ListedFile};
-use crate::machine::StateMachine;
+use crate::machine::AnyMachine;
 
 /// The maximum number of segment files in a checkpoint. Merging normally keeps the number lower.
 /// But a merged segment is written from memory, which is impossible once the state machine no
@@ -57,9 +57,9 @@ impl Segment {
 /// Returns how many of the previous checkpoint's `segments` a new checkpoint of `state` keeps. Zero
 /// means that the whole state is written. `max_dead_bytes` of obsolete data are tolerated
 /// regardless of the size of the state.
-pub(crate) fn kept_segments<M: StateMachine>(
+pub(crate) fn kept_segments(
     segments: &[Segment],
-    state: &M,
+    state: &AnyMachine,
     max_dead_bytes: u64,
 ) -> usize {
     let Some(last) = segments.last() else { return 0 };
@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn there_are_never_more_files_than_the_limit() {
         let segment = Segment { last_included: EntryId::ZERO, cursor: 0, len_bytes: 100, crc: 0 };
-        let kept = |count| kept_segments(&vec![segment.clone(); count], &Text::default(), u64::MAX);
+        let kept =
+            |count| kept_segments(&vec![segment.clone(); count], &Text::default().into(), u64::MAX);
         assert_eq!([kept(MAX_SEGMENTS), kept(MAX_SEGMENTS - 1)], [0, MAX_SEGMENTS - 1]);
     }
 }

@@ -23,7 +23,7 @@ pub use self::error::DatabaseError;
 pub(crate) use self::error::failed;
 use crate::identity::first_after;
 use crate::machine::receipt::{Details, ReceiptBody, Stamp};
-use crate::machine::{Batch, DatabaseMethods, Receipt, StateMachine, Transaction, View};
+use crate::machine::{AnyMachine, AnyTransaction, Receipt};
 use crate::membership::cluster_state::ClusterState;
 
 /// The size of the sessions' outputs at which a transaction ends, because they share one receipt.
@@ -53,31 +53,23 @@ pub(crate) struct Ledger {
     output_bytes: usize,
 }
 
-/// Returns the methods of a machine that has a database.
-fn methods<M: StateMachine>() -> DatabaseMethods<M> {
-    M::DATABASE.expect("the machine has a database")
-}
-
 /// Makes all applied entries durable in the machine's database, if it has one.
-pub(crate) fn sync<M: StateMachine>(machine: &mut M) -> Result<(), DatabaseError> {
-    M::DATABASE.map_or(Ok(()), |methods| (methods.sync)(machine).map_err(failed("sync")))
-}
-
-/// Opens a [view](crate::Database::view) of a machine that has a database.
-pub(crate) fn open_view<M: StateMachine>(machine: &M) -> io::Result<View> {
-    (methods::<M>().view)(machine)
+pub(crate) fn sync(machine: &mut AnyMachine) -> Result<(), DatabaseError> {
+    if machine.machine_type().has_database {
+        machine.sync().map_err(failed("sync"))
+    } else {
+        Ok(())
+    }
 }
 
 impl Ledger {
     /// Reads the receipts, and refuses a database that has data without them.
-    pub(crate) fn open<M: StateMachine>(&mut self, machine: &M) -> Result<(), DatabaseError> {
-        if !M::HAS_DATABASE {
+    pub(crate) fn open(&mut self, machine: &AnyMachine) -> Result<(), DatabaseError> {
+        if !machine.machine_type().has_database {
             return Ok(());
         }
         self.read_receipts(machine)?;
-        if self.last_number == 0
-            && !(methods::<M>().is_empty)(machine).map_err(failed("is_empty"))?
-        {
+        if self.last_number == 0 && !machine.is_empty().map_err(failed("is_empty"))? {
             let checkpoint = self.checkpointed.index;
             return Err(match checkpoint {
                 Index(0) => DatabaseError::NotImported,
@@ -87,9 +79,9 @@ impl Ledger {
         Ok(())
     }
 
-    fn read_receipts<M: StateMachine>(&mut self, machine: &M) -> Result<(), DatabaseError> {
+    fn read_receipts(&mut self, machine: &AnyMachine) -> Result<(), DatabaseError> {
         let broken = |why| failed("receipts")(io::Error::other(why));
-        let stored = (methods::<M>().receipts)(machine).map_err(failed("receipts"))?;
+        let stored = machine.receipts().map_err(failed("receipts"))?;
         let decoded: Option<Vec<_>> = stored.iter().map(|it| ReceiptBody::decode(it)).collect();
         let mut receipts = decoded.ok_or_else(|| broken("a receipt is damaged"))?;
         receipts.sort_unstable_by_key(|receipt| receipt.number);
@@ -128,9 +120,9 @@ impl Ledger {
     }
 
     /// Checks that the database has the data that its newest receipt was written with.
-    pub(crate) fn verify_data<M: StateMachine>(&self, machine: &M) -> Result<(), DatabaseError> {
+    pub(crate) fn verify_data(&self, machine: &AnyMachine) -> Result<(), DatabaseError> {
         // Another release may compute its hash in another way.
-        let details = self.details.filter(|it| it.release == M::FEATURE_LEVEL);
+        let details = self.details.filter(|it| it.release == machine.machine_type().feature_level);
         match details.and_then(|it| it.state_hash).zip(machine.state_hash()) {
             Some((stored, found)) if stored != found => {
                 Err(DatabaseError::Altered { index: self.stamp.index })
@@ -142,7 +134,7 @@ impl Ledger {
     // ---- New clusters ---------------------------------------------------------------------------
 
     /// Refuses a database that has data or receipts.
-    pub(crate) fn check_unused(machine: &impl StateMachine) -> Result<(), DatabaseError> {
+    pub(crate) fn check_unused(machine: &AnyMachine) -> Result<(), DatabaseError> {
         let mut database = Ledger::default();
         database.open(machine)?;
         if database.last_number == 0 { Ok(()) } else { Err(DatabaseError::InUse) }
@@ -150,12 +142,12 @@ impl Ledger {
 
     /// Marks existing data as the first state of a cluster, with the random `id`. An import may be
     /// repeated until a cluster has written to the database.
-    pub(crate) fn import<M: StateMachine>(
+    pub(crate) fn import(
         &mut self,
-        machine: &mut M,
+        machine: &mut AnyMachine,
         id: u64,
     ) -> Result<(), DatabaseError> {
-        if !M::HAS_DATABASE {
+        if !machine.machine_type().has_database {
             return Ok(());
         }
         self.read_receipts(machine)?;
@@ -171,9 +163,9 @@ impl Ledger {
 
     /// Checks that the database has a complete state of an earlier cluster, and returns its
     /// details.
-    pub(crate) fn check_adoptable<M: StateMachine>(
+    pub(crate) fn check_adoptable(
         &mut self,
-        machine: &M,
+        machine: &AnyMachine,
     ) -> Result<Details, DatabaseError> {
         self.read_receipts(machine)?;
         if self.last_number == 0 || self.replacement.is_some() {
@@ -185,15 +177,15 @@ impl Ledger {
 
     /// Marks that database as the first state of a new cluster, with the random `id`. Returns the
     /// entry id with which the new cluster begins.
-    pub(crate) fn adopt<M: StateMachine>(
+    pub(crate) fn adopt(
         &mut self,
-        machine: &mut M,
+        machine: &mut AnyMachine,
         id: u64,
     ) -> Result<EntryId, DatabaseError> {
         let details = self.details.unwrap_or_default();
         let first = first_after(EntryId::new(self.stamp.index, details.term));
         self.release_receipts();
-        let stamp = |ledger: &mut Ledger, _: &mut dyn Transaction<M>| {
+        let stamp = |ledger: &mut Ledger, _: &mut dyn AnyTransaction| {
             ledger.stamp = Stamp { index: first.index, hash: id };
             ledger.details = Some(Details { term: first.term, ..details });
             Ok(())
@@ -205,34 +197,35 @@ impl Ledger {
 
     /// Runs `change` in a transaction, and commits that with a receipt. After an error, neither
     /// this value nor the machine may be used again.
-    pub(crate) fn write<M: StateMachine, E: From<DatabaseError> + ToString>(
+    pub(crate) fn write<E: From<DatabaseError> + ToString>(
         &mut self,
-        machine: &mut M,
-        change: impl FnOnce(&mut Ledger, &mut dyn Transaction<M>) -> Result<(), E>,
+        machine: &mut AnyMachine,
+        change: impl FnOnce(&mut Ledger, &mut dyn AnyTransaction) -> Result<(), E>,
     ) -> Result<(), E> {
         self.replacement = None;
         let mut applied = None;
-        let batch = Batch::new(|transaction| {
-            let receipt =
-                change(self, transaction).and_then(|()| Ok(self.next_receipt(transaction)?));
+        let release = machine.machine_type().feature_level;
+        let batch = Box::new(|transaction: &mut dyn AnyTransaction| {
+            let receipt = change(self, transaction)
+                .and_then(|()| Ok(self.next_receipt(transaction, release)?));
             let result = receipt.as_ref().cloned().map_err(|it| io::Error::other(it.to_string()));
             applied = Some(receipt.map(drop));
             result
         });
-        let written = (methods::<M>().write)(machine, batch);
+        let written = machine.write(batch);
         // The batch's own error is the cause, and counts even if the database has ignored it.
         let applied = applied.transpose()?;
         let is_complete = || applied.ok_or(io::Error::other("the batch was not applied"));
         Ok(written.and_then(|()| is_complete()).map_err(failed("write"))?)
     }
 
-    fn next_receipt<M: StateMachine>(
+    fn next_receipt(
         &mut self,
-        transaction: &dyn Transaction<M>,
+        transaction: &dyn AnyTransaction,
+        release: u8,
     ) -> Result<Receipt, DatabaseError> {
         let state_hash = transaction.state_hash().map_err(failed("state_hash"))?;
-        self.details =
-            self.details.map(|it| Details { release: M::FEATURE_LEVEL, state_hash, ..it });
+        self.details = self.details.map(|it| Details { release, state_hash, ..it });
         self.last_number += 1;
         let Ledger { last_number: number, stamp, replacement, details, .. } = *self;
         let outputs = std::mem::take(&mut self.outputs);
@@ -285,7 +278,7 @@ impl Ledger {
     /// crash, nothing else would distinguish it from another cluster's database.
     pub(crate) fn allow_replacement(
         &mut self,
-        machine: &mut impl StateMachine,
+        machine: &mut AnyMachine,
         stamp: Stamp,
     ) -> Result<(), DatabaseError> {
         self.write(machine, |ledger, _| {
@@ -300,10 +293,7 @@ impl Ledger {
     }
 
     /// Checks that the machine has loaded the checkpoint's copy, and makes the database durable.
-    pub(crate) fn on_loaded(
-        &mut self,
-        machine: &mut impl StateMachine,
-    ) -> Result<(), DatabaseError> {
+    pub(crate) fn on_loaded(&mut self, machine: &mut AnyMachine) -> Result<(), DatabaseError> {
         self.read_receipts(machine)?;
         if self.stamp != self.checkpointed {
             return Err(failed("load")(io::Error::other(format!(

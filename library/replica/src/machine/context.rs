@@ -74,6 +74,12 @@ impl<E> Context<E> {
     pub fn drop_in_background(&mut self, value: impl Send + 'static) {
         self.garbage.push(Garbage::new(value));
     }
+
+    /// Returns a context of the same entry, for events of the type `F`.
+    pub(crate) fn with_event_type<F>(&self) -> Context<F> {
+        let Context { index, term, time, feature_level, is_awaited, is_replay, .. } = *self;
+        Context { index, term, time, feature_level, is_awaited, is_replay, ..Context::default() }
+    }
 }
 
 /// The event that a log entry represents if it has no command for the state machine.

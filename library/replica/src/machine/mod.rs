@@ -1,6 +1,7 @@
 //! The interface between a replica and the state machine that it replicates (paper §2).
 
 mod context;
+mod erased;
 mod files;
 pub(crate) mod receipt;
 pub(crate) mod schema;
@@ -17,12 +18,14 @@ pub use tenure_codec::{load_with_serde, save_with_serde};
 
 pub(crate) use self::context::Effects;
 pub use self::context::{ClusterEvent, Context, Garbage, Notice, StateReplaced};
+pub use self::erased::{AnyCommand, AnyMachine, AnyOutput, MachineType};
+pub(crate) use self::erased::{AnyTransaction, Command, EntryContext, borrow_command};
 pub use self::files::{FileId, FileInfo, SnapshotFiles};
 pub use self::receipt::Receipt;
 pub use self::sessions::{SessionId, Sessions};
 pub use self::snapshot::{SnapshotReader, SnapshotWriter, View};
 pub use self::state_machine::{
-    Batch, Database, DatabaseMethods, Digest, StateMachine, Transaction,
+    Batch, CloneMethods, Database, DatabaseMethods, Digest, StateMachine, Transaction,
 };
 #[cfg(feature = "serde")]
 pub use self::with_serde::{load_state, save_state};

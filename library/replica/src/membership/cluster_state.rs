@@ -26,7 +26,7 @@ use tenure_raft::{Entry, EntryId, Index, NodeId, Term};
 
 use crate::identity::{HistoryId, LogDigest};
 use crate::machine::schema::Schema;
-use crate::machine::{SessionId, StateMachine};
+use crate::machine::{MachineType, SessionId};
 
 /// The maximum length of the lists of removed and of diverged members.
 ///
@@ -112,8 +112,9 @@ pub(crate) enum ClusterCommand {
 impl ClusterState {
     /// Returns the structure of the state type at the cluster's feature level, if that structure is
     /// known and this release of `M` has a higher level.
-    pub(crate) fn older_state<M: StateMachine>(&self) -> Option<&Shape> {
-        Some(&*self.schema.state).filter(|shape| self.level < M::FEATURE_LEVEL && shape.is_known())
+    pub(crate) fn older_state(&self, machine_type: &MachineType) -> Option<&Shape> {
+        Some(&*self.schema.state)
+            .filter(|shape| self.level < machine_type.feature_level && shape.is_known())
     }
 
     /// The cluster's feature level as the state machine sees it, which is at least 1.
@@ -123,11 +124,11 @@ impl ClusterState {
 
     /// Whether this release may hash a state in another way than releases at the cluster's feature
     /// level, for example because it has fields that they lack.
-    pub(crate) fn may_hash_differently<M: StateMachine>(&self) -> bool {
-        self.machine_level() < M::FEATURE_LEVEL
-            && (M::HAS_DATABASE
-                || self.older_state::<M>().is_some()
-                || self.level == 0 && M::state_shape().is_known())
+    pub(crate) fn may_hash_differently(&self, machine_type: &MachineType) -> bool {
+        self.machine_level() < machine_type.feature_level
+            && (machine_type.has_database
+                || self.older_state(machine_type).is_some()
+                || self.level == 0 && machine_type.state_shape().is_known())
     }
 
     /// Returns the cluster state for a new cluster that is restored from a backup. Only the feature

@@ -7,7 +7,7 @@ use tenure_raft::{NodeId, Term};
 
 use super::command::{self, Body, Conditions, ProposalId};
 use crate::FeatureLevel;
-use crate::machine::{SessionId, StateMachine};
+use crate::machine::{Command, MachineType, SessionId, StateMachine, borrow_command};
 use crate::membership::cluster_state::ClusterCommand;
 
 /// A placeholder. The real id is filled in each time that a write is submitted to a leader.
@@ -33,12 +33,20 @@ impl EncodedWrite {
     /// Encodes a command that is to be executed only if `conditions` hold. If that fails, so does
     /// its proposal, with [`Failure::Undecodable`](crate::Failure::Undecodable).
     pub fn new<M: StateMachine>(command: &M::Command, conditions: Conditions) -> EncodedWrite {
+        EncodedWrite::encode(MachineType::of::<M>(), &borrow_command::<M>(command), conditions)
+    }
+
+    fn encode(
+        machine_type: &MachineType,
+        command: &dyn Command,
+        conditions: Conditions,
+    ) -> EncodedWrite {
         EncodedWrite {
-            payload: command::try_encode::<M>(NO_ID, command, conditions),
+            payload: command::try_encode(machine_type, NO_ID, command, conditions),
             term: conditions.term,
-            level: command::level_of::<M>(command),
-            needs_space: M::needs_space(command),
-            is_urgent: M::is_urgent(command),
+            level: command::level_of(command),
+            needs_space: command.needs_space(),
+            is_urgent: command.is_urgent(),
         }
     }
 
@@ -55,12 +63,13 @@ impl EncodedWrite {
     }
 
     /// Returns the write that takes the place of this one on a full disk, if there is one.
-    pub(crate) fn without_space<M: StateMachine>(&self) -> Option<EncodedWrite> {
+    pub(crate) fn without_space(&self, machine_type: &MachineType) -> Option<EncodedWrite> {
         let payload = self.payload.as_ref().ok()?;
         let (_, conditions) = command::decode_header(payload, FeatureLevel::MAX).ok()?;
-        match command::decode::<M>(payload, FeatureLevel::MAX).ok()? {
+        match command::decode(machine_type, payload, FeatureLevel::MAX).ok()? {
             (_, Body::Machine(command)) => {
-                Some(EncodedWrite::new::<M>(&M::without_space(&command)?, conditions))
+                let substitute = command.erased().without_space()?;
+                Some(EncodedWrite::encode(machine_type, substitute.erased(), conditions))
             }
             (_, Body::Cluster(_)) => None,
         }

@@ -3,7 +3,6 @@
 use super::Replica;
 use crate::apply::NotUnderstood;
 use crate::identity::IdentityFault;
-use crate::machine::StateMachine;
 use crate::{ApplyError, Incompatible, OptionNames};
 
 /// The reason why a member must stop although its own files are intact.
@@ -49,7 +48,7 @@ impl Halt {
     }
 }
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     /// Returns the reason why this member must stop, or `None` if it can continue.
     pub fn halt(&self) -> Option<Halt> {
         self.halt.clone()

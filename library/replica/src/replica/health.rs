@@ -13,7 +13,6 @@ use crate::health::report::{LatencyReport, ProbeId};
 use crate::health::view::{Follower, View};
 use crate::job::Job;
 use crate::log::job::{LogDone, LogJob};
-use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 use crate::placement::types::{LeaderPlacement, PlacementMessage};
 use crate::proposal::pending::WriteTimes;
@@ -74,7 +73,7 @@ impl Health {
 
     // ---- Rounds ---------------------------------------------------------------------------------
 
-    pub(super) fn next_round<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+    pub(super) fn next_round(&self, shared: &Shared) -> Time {
         let Configuration { voters, learners, .. } = shared.node.configuration();
         let is_off = shared.options.leader_placement == LeaderPlacement::Off;
         if is_off || voters.len() + learners.len() < 2 {
@@ -86,11 +85,7 @@ impl Health {
 
     /// Takes the round of measurements that is due. `is_eligible` says whether this member's
     /// settings, state and disk let it lead.
-    pub(super) fn begin_round<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        is_eligible: bool,
-    ) {
+    pub(super) fn begin_round(&mut self, shared: &mut Shared, is_eligible: bool) {
         if let Some(sleep_us) = self.monitor.begin_round(shared.now) {
             shared.push(Job::MeasureSchedulingDelay { sleep_us });
         }
@@ -115,13 +110,13 @@ impl Health {
     // ---- Samples --------------------------------------------------------------------------------
 
     /// Records the applied index in the probe of a peer.
-    pub(super) fn on_probe<M: StateMachine>(&mut self, shared: &Shared<M>, applied_index: Index) {
+    pub(super) fn on_probe(&mut self, shared: &Shared, applied_index: Index) {
         self.lag.on_report(shared.now, applied_index, shared.node.log().last_applied());
     }
 
-    pub(super) fn on_reply<M: StateMachine>(
+    pub(super) fn on_reply(
         &mut self,
-        shared: &Shared<M>,
+        shared: &Shared,
         from: NodeId,
         id: ProbeId,
         report: LatencyReport,
@@ -139,12 +134,7 @@ impl Health {
     }
 
     /// Begins a test of whether this member could replace `leader`, unless a recent one will do.
-    pub(super) fn test_bandwidth<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        leader: NodeId,
-        bytes: u32,
-    ) {
+    pub(super) fn test_bandwidth(&mut self, shared: &mut Shared, leader: NodeId, bytes: u32) {
         // The leader is comparing its measurements with these, which must be equally recent.
         self.monitor.speed_up(shared.now);
         let bytes = bytes.min(MAX_TEST_BYTES);
@@ -226,7 +216,7 @@ impl Health {
     }
 
     /// Observes the moment before Raft handles a message, to notice the start of new work.
-    pub(super) fn on_raft_message<M: StateMachine>(&mut self, shared: &Shared<M>) {
+    pub(super) fn on_raft_message(&mut self, shared: &Shared) {
         if !is_busy(&shared.node) {
             self.busy_since = shared.now;
         }
@@ -250,24 +240,20 @@ impl Health {
     }
 
     /// This member's whole report, given the times of its clients' writes.
-    pub(super) fn report<M: StateMachine>(
-        &self,
-        shared: &Shared<M>,
-        writes: WriteTimes,
-    ) -> LatencyReport {
+    pub(super) fn report(&self, shared: &Shared, writes: WriteTimes) -> LatencyReport {
         let write_us = self.write_us(shared, writes).map(|us| us.try_into().unwrap_or(u32::MAX));
         let carries_load = self.carries_load(shared);
         LatencyReport { idle_us: self.idle_us(shared), write_us, carries_load, ..self.parts() }
     }
 
     /// The result of this member's bandwidth test, if a recent one has ended.
-    fn carries_load<M: StateMachine>(&self, shared: &Shared<M>) -> Option<bool> {
+    fn carries_load(&self, shared: &Shared) -> Option<bool> {
         let test = self.test.as_ref().filter(|it| !it.has_expired(shared.now))?;
         test.result(shared.now, shared.node.configuration(), shared.node.id())
     }
 
     /// Whether this member's latest bandwidth test has failed, or has not ended.
-    pub(super) fn is_unproven<M: StateMachine>(&self, shared: &Shared<M>) -> bool {
+    pub(super) fn is_unproven(&self, shared: &Shared) -> bool {
         let Shared { node, now, .. } = shared;
         let result = |test: &BandwidthTest| test.result(*now, node.configuration(), node.id());
         self.test.as_ref().is_some_and(|test| result(test) != Some(true))
@@ -275,7 +261,7 @@ impl Health {
 
     /// The time from a write's arrival until it is applied here, in microseconds: that of the
     /// latest write, or the age of one that waits. Time under an earlier leader does not count.
-    fn write_us<M: StateMachine>(&self, shared: &Shared<M>, writes: WriteTimes) -> Option<u64> {
+    fn write_us(&self, shared: &Shared, writes: WriteTimes) -> Option<u64> {
         let Shared { now, options, .. } = shared;
         let taken_us = |deadline: Time, end: Time| {
             let proposed_at = Time(deadline.0.saturating_sub(options.request_timeout_us));
@@ -288,18 +274,18 @@ impl Health {
     }
 
     /// The time for which this member has waited for entries; `None` if it has a backlog of them.
-    fn idle_us<M: StateMachine>(&self, shared: &Shared<M>) -> Option<u64> {
+    fn idle_us(&self, shared: &Shared) -> Option<u64> {
         // On a full link, a probe arrives right behind an entry, and so always finds some work.
         let has_backlog = is_busy(&shared.node)
             && shared.now.since_us(self.busy_since) > shared.options.raft.election_timeout_us / 8;
         (!has_backlog).then(|| shared.now.since_us(self.received_at))
     }
 
-    pub(super) fn lag_us<M: StateMachine>(&self, shared: &Shared<M>) -> u64 {
+    pub(super) fn lag_us(&self, shared: &Shared) -> u64 {
         self.lag.us(shared.now, shared.node.log().last_applied())
     }
 
-    pub(super) fn waits_for_itself<M: StateMachine>(&self, shared: &Shared<M>) -> bool {
+    pub(super) fn waits_for_itself(&self, shared: &Shared) -> bool {
         let Shared { node, now, options, .. } = shared;
         // A fast disk can be busy all the time, while the writes wait for a link.
         let is_disk_slow =
@@ -318,11 +304,7 @@ impl Health {
     }
 
     /// Returns this member's view of the cluster. It has no followers unless this member leads.
-    pub(super) fn view<'a, M: StateMachine>(
-        &'a self,
-        shared: &'a Shared<M>,
-        writes: WriteTimes,
-    ) -> View<'a> {
+    pub(super) fn view<'a>(&'a self, shared: &'a Shared, writes: WriteTimes) -> View<'a> {
         let node = &shared.node;
         let voters = node.match_indexes().filter(|&(id, _)| node.configuration().is_voter(id));
         View {
@@ -337,12 +319,7 @@ impl Health {
         }
     }
 
-    fn follower<M: StateMachine>(
-        &self,
-        shared: &Shared<M>,
-        id: NodeId,
-        match_index: Index,
-    ) -> Follower<'_> {
+    fn follower(&self, shared: &Shared, id: NodeId, match_index: Index) -> Follower<'_> {
         let Shared { node, now, options, .. } = shared;
         let timeout_us = options.raft.election_timeout_us;
         let report = self.monitor.report_of(id);
@@ -371,7 +348,7 @@ impl Health {
 
 /// Returns the id of the probes of a bandwidth test. The inverted incarnation tells their replies
 /// from those to ordinary probes, also if a member of version 0.1.0 replies.
-fn test_id<M: StateMachine>(shared: &Shared<M>, began: Time) -> ProbeId {
+fn test_id(shared: &Shared, began: Time) -> ProbeId {
     ProbeId { incarnation: !shared.identity.incarnation, sent_at: began }
 }
 

@@ -10,10 +10,10 @@ use crate::checkpoint::job::{CheckpointDone, CheckpointOutcome};
 use crate::identity::{GrantedClaim, Hello, Verdict};
 use crate::job::Job;
 use crate::log::job::LogDone;
-use crate::machine::{Garbage, StateMachine};
+use crate::machine::Garbage;
 use crate::message::{Acknowledged, PeerMessage, TakeoverMessage};
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     // ---- Time -----------------------------------------------------------------------------------
 
     /// Advances the clock, and handles expired timeouts.
@@ -359,7 +359,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Handles the result of a job of the checkpoint worker.
-    pub fn on_checkpoint_done(&mut self, now: Time, outcome: CheckpointOutcome<M>) {
+    pub fn on_checkpoint_done(&mut self, now: Time, outcome: CheckpointOutcome) {
         self.shared.observe(now);
         let CheckpointOutcome { done, mut state } = outcome;
         if !matches!(done, CheckpointDone::Installed { .. })
@@ -425,11 +425,12 @@ impl<M: StateMachine> Replica<M> {
 
     /// Handles the result of a [`Job::Apply`]. Entries that the worker has not
     /// applied are queued again.
-    pub fn on_apply_done(&mut self, now: Time, done: ApplyDone<M>) {
+    pub fn on_apply_done(&mut self, now: Time, done: ApplyDone) {
         self.shared.observe(now);
         let ApplyDone { state, outcomes, effects, remaining, error } = done;
         if let Some(error) = &error
-            && (M::HAS_DATABASE || matches!(error, ApplyError::Upgrade { .. }))
+            && (self.shared.machine_type.has_database
+                || matches!(error, ApplyError::Upgrade { .. }))
         {
             // No read may see the rest of a failed transaction or upgrade.
             self.shared.push(Job::Discard(Garbage::new(state)));

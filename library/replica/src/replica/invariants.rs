@@ -11,7 +11,6 @@
 use tenure_raft::{Index, Time};
 
 use super::Replica;
-use crate::machine::StateMachine;
 
 /// A copy of the values that [`check_step`] compares.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,7 +26,7 @@ pub struct Summary {
 }
 
 /// Captures a replica's progress before an input, for [`check_step`] to compare afterwards.
-pub fn summary<M: StateMachine>(replica: &Replica<M>) -> Summary {
+pub fn summary(replica: &Replica) -> Summary {
     let log = replica.shared.node.log();
     Summary {
         now: replica.shared.now,
@@ -42,7 +41,7 @@ pub fn summary<M: StateMachine>(replica: &Replica<M>) -> Summary {
 }
 
 /// Panics if the state of a replica, whose jobs have all been polled, violates an invariant.
-pub fn check<M: StateMachine>(replica: &Replica<M>) {
+pub fn check(replica: &Replica) {
     let Replica { shared, slot, applier, storage, .. } = replica;
     if let Some(state) = slot.state() {
         assert_eq!(
@@ -64,7 +63,7 @@ pub fn check<M: StateMachine>(replica: &Replica<M>) {
 }
 
 /// Panics if the change since `before`, a summary of the same replica, violates an invariant.
-pub fn check_step<M: StateMachine>(before: &Summary, replica: &Replica<M>) {
+pub fn check_step(before: &Summary, replica: &Replica) {
     let after = summary(replica);
     assert!(before.now <= after.now, "time does not go back");
     assert!(before.first_index <= after.first_index, "compacted entries do not return");

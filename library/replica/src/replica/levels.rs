@@ -6,7 +6,7 @@ use tenure_raft::{Configuration, Index, NodeId, RoleKind};
 use super::shared::Shared;
 use crate::feature_level::Release;
 use crate::identity::HistoryId;
-use crate::machine::StateMachine;
+use crate::machine::MachineType;
 use crate::machine::schema::Schema;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState};
 use crate::{FeatureLevel, Incompatible, MemberInfo, MemberRecord};
@@ -25,8 +25,13 @@ pub(super) struct Levels {
 }
 
 impl Levels {
-    pub(super) fn new<M: StateMachine>(own: FeatureLevel) -> Levels {
-        Levels { own, release: Release::new::<M>(own), checked_level: 0, raised_at: Index(0) }
+    pub(super) fn new(machine_type: &MachineType, own: FeatureLevel) -> Levels {
+        Levels {
+            own,
+            release: Release::new(machine_type, own),
+            checked_level: 0,
+            raised_at: Index(0),
+        }
     }
 
     /// The schema of this release's commands and state.
@@ -46,19 +51,17 @@ impl Levels {
     /// Whether this member knows the cluster's feature level, and so can encode commands that older
     /// members understand. A member that is still catching up after its start may not have applied
     /// the entry that raised the level yet.
-    pub(super) fn knows_level<M: StateMachine>(
-        &self,
-        cluster: &ClusterState,
-        has_caught_up: bool,
-    ) -> bool {
-        M::FEATURE_LEVEL == 1 || cluster.level >= self.own.0 || cluster.level > 0 && has_caught_up
+    pub(super) fn knows_level(&self, cluster: &ClusterState, has_caught_up: bool) -> bool {
+        self.release.machine_level == 1
+            || cluster.level >= self.own.0
+            || cluster.level > 0 && has_caught_up
     }
 
     /// As the leader, proposes to raise the cluster's feature level to the level that all members
     /// have published. Returns whether an entry was appended.
-    pub(super) fn raise_level<M: StateMachine>(
+    pub(super) fn raise_level(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         own_info: Option<&MemberInfo>,
         record: &MemberRecord,
@@ -81,7 +84,7 @@ impl Levels {
         let level = if current == 0 {
             self.own
         } else {
-            self.published_level::<M>(shared.node.configuration(), own_info)
+            self.published_level(shared.node.configuration(), own_info)
         };
         let level = level.max(FeatureLevel(current));
         if level.0 == current && has_history {
@@ -106,7 +109,7 @@ impl Levels {
     /// The schema of a new level is taken from the leader's release. If that release has a schema,
     /// a member that runs another release counts as having published no level, because two builds
     /// may have the same level and different types.
-    fn published_level<M: StateMachine>(
+    fn published_level(
         &self,
         configuration: &Configuration,
         own_info: Option<&MemberInfo>,
@@ -115,7 +118,7 @@ impl Levels {
         let published = |id: NodeId| {
             let info = MemberInfo::from_configuration(configuration, id);
             let is_own_release = info.schema_hash == own_hash
-                && info.feature_level == Some(FeatureLevel(M::FEATURE_LEVEL));
+                && info.feature_level == Some(FeatureLevel(self.release.machine_level));
             if is_own_release || self.release.schema.is_empty() { info.feature_level } else { None }
         };
         let lowest = configuration.members().map(published).min().flatten();

@@ -8,7 +8,6 @@ use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{ChangeError, Configuration, Index, Node, NodeId, RoleKind, Time};
 
 use super::shared::Shared;
-use crate::machine::StateMachine;
 use crate::membership::changes::{ChangeRefusal, ChangeResponse, LeaderView, MemberChange};
 use crate::membership::cluster_state::ClusterState;
 use crate::membership::requests::{ChangeRequests, ChangeTask, Requester};
@@ -72,10 +71,7 @@ impl Membership {
 
     /// Returns the change that publishes this member's attributes, if the configuration does not
     /// have them yet and a request is due.
-    pub(super) fn due_publication<M: StateMachine>(
-        &mut self,
-        shared: &Shared<M>,
-    ) -> Option<MemberChange> {
+    pub(super) fn due_publication(&mut self, shared: &Shared) -> Option<MemberChange> {
         let id = shared.identity.member_id;
         let configuration = shared.node.configuration();
         let Publication { request, began_at, done_in, .. } = self.publication;
@@ -99,12 +95,12 @@ impl Membership {
     }
 
     /// Whether the configuration has this member's attributes, and no request for that is pending.
-    pub(super) fn has_published<M: StateMachine>(&self, shared: &Shared<M>) -> bool {
+    pub(super) fn has_published(&self, shared: &Shared) -> bool {
         self.publication.request.is_none() && self.unpublished_info(shared).is_none()
     }
 
     /// Returns this member's attributes, unless the configuration has them.
-    fn unpublished_info<M: StateMachine>(&self, shared: &Shared<M>) -> Option<MemberInfo> {
+    fn unpublished_info(&self, shared: &Shared) -> Option<MemberInfo> {
         let mut info = self.publication.info.clone()?;
         if follows_predecessor(&shared.node) {
             // The predecessor's log cannot store these attributes.
@@ -117,9 +113,9 @@ impl Membership {
 
     /// Requests the membership change that writes this member's attributes into the configuration,
     /// as returned by [`Self::due_publication`].
-    pub(super) fn begin_publication<M: StateMachine>(
+    pub(super) fn begin_publication(
         &mut self,
-        shared: &Shared<M>,
+        shared: &Shared,
         request: RequestId,
         change: MemberChange,
     ) {
@@ -135,9 +131,9 @@ impl Membership {
 
     /// Adds a pending change, which waits for [`Self::begin_change`]. Returns false if too many are
     /// pending.
-    pub(super) fn add_change<M: StateMachine>(
+    pub(super) fn add_change(
         &mut self,
-        shared: &Shared<M>,
+        shared: &Shared,
         request: RequestId,
         task: ChangeTask,
     ) -> bool {
@@ -153,9 +149,9 @@ impl Membership {
     /// Lets a membership change proceed after its linearizable read has finished, so that
     /// everything committed before the request is applied here. Returns false if `request` is an
     /// ordinary read.
-    pub(super) fn begin_change<M: StateMachine>(
+    pub(super) fn begin_change(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         request: RequestId,
     ) -> bool {
@@ -167,7 +163,7 @@ impl Membership {
         true
     }
 
-    pub(super) fn send_change_requests<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn send_change_requests(&mut self, shared: &mut Shared) {
         let Some(leader_id) = shared.node.leader_id() else { return };
         let Identity { member_id, incarnation, .. } = shared.identity;
         let term = shared.node.current_term();
@@ -185,11 +181,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn on_members_changed<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        changed: MembersChanged,
-    ) {
+    pub(super) fn on_members_changed(&mut self, shared: &mut Shared, changed: MembersChanged) {
         let MembersChanged { term, incarnation, number, response } = changed;
         if incarnation != shared.identity.incarnation {
             return;
@@ -199,11 +191,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn respond_to_done_changes<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        cluster: &ClusterState,
-    ) {
+    pub(super) fn respond_to_done_changes(&mut self, shared: &mut Shared, cluster: &ClusterState) {
         let raft_term = shared.node.current_term().0;
         let log = shared.node.log();
         let applied = log.last_applied();
@@ -225,7 +213,7 @@ impl Membership {
     }
 
     /// Fails the changes that have timed out.
-    pub(super) fn expire<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn expire(&mut self, shared: &mut Shared) {
         for (request, failure) in self.change_requests.expire(shared.now) {
             self.end_change(shared, request, Err(failure.into()));
         }
@@ -237,9 +225,9 @@ impl Membership {
 
     /// Completes a membership change, and responds to its client. The change that publishes this
     /// member's own attributes has no client, and gets no response.
-    fn end_change<M: StateMachine>(
+    fn end_change(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         request: RequestId,
         outcome: Result<ChangeApplied, ChangeFailure>,
     ) {
@@ -254,9 +242,9 @@ impl Membership {
 
     /// As the leader, handles a membership change request from a member, which may be this member.
     /// Requests from servers that are not members are ignored.
-    pub(super) fn on_change_members<M: StateMachine>(
+    pub(super) fn on_change_members(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         from: NodeId,
         asked: ChangeMembers,
     ) {
@@ -282,11 +270,7 @@ impl Membership {
 
     /// Advances every membership change that this member has received as the leader. Returns
     /// whether an entry was appended.
-    pub(super) fn run_change_tasks<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
-    ) -> bool {
+    pub(super) fn run_change_tasks(&mut self, shared: &mut Shared, slot: &Slot) -> bool {
         if shared.node.role() == RoleKind::Leader
             && shared.node.log().last_applied() < self.authorize_after
         {
@@ -308,9 +292,9 @@ impl Membership {
         shared.node.log().last_index() > last_before
     }
 
-    fn respond_to_change<M: StateMachine>(
+    fn respond_to_change(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         (to, incarnation, number): Requester,
         response: ChangeResponse,
     ) {
@@ -349,11 +333,7 @@ fn is_stale_noop(
 
 /// Runs the next step of a membership change. Returns the response once the change is complete or
 /// rejected.
-fn advance<M: StateMachine>(
-    shared: &mut Shared<M>,
-    slot: &Slot<M>,
-    task: &ChangeTask,
-) -> Option<ChangeResponse> {
+fn advance(shared: &mut Shared, slot: &Slot, task: &ChangeTask) -> Option<ChangeResponse> {
     let node = &shared.node;
     let log = shared.node.log();
     // Wait until the configuration is applied: only then is it certain to stay, and the cluster
@@ -387,11 +367,7 @@ fn advance<M: StateMachine>(
     }
 }
 
-fn configure<M: StateMachine>(
-    shared: &mut Shared<M>,
-    next: &Configuration,
-    force: bool,
-) -> Option<ChangeResponse> {
+fn configure(shared: &mut Shared, next: &Configuration, force: bool) -> Option<ChangeResponse> {
     let refusal = match shared.node.change_membership(shared.now, next, force) {
         // The task continues when the entry is applied, when Raft can accept the change, or at
         // the next leader.

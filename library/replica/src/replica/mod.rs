@@ -11,7 +11,7 @@
 //!
 //! # Components
 //!
-//! A [`Replica`] consists of nine components, each in its own module and with private state:
+//! A [`Replica`] consists of ten components, each in its own module and with private state:
 //!
 //! | component | owns |
 //! |---|---|
@@ -60,8 +60,6 @@ mod takeover;
 pub(crate) mod takeover_hooks;
 mod work;
 
-use std::marker::PhantomData;
-
 use bytes::Bytes;
 use tenure_raft::takeover::inherit_log;
 use tenure_raft::{
@@ -84,7 +82,7 @@ use self::takeover::Takeover;
 pub use self::takeover::{Rejection, Settlement};
 use crate::identity::InitialState;
 use crate::log::size::LogSize;
-use crate::machine::{FileId, StateMachine};
+use crate::machine::{AnyCommand, FileId, StateMachine};
 use crate::membership::changes::MemberChange;
 use crate::membership::requests::ChangeTask;
 use crate::message::BackupProgress;
@@ -96,15 +94,17 @@ use crate::{Impediment, MemberInfo, MemberRecord, Options};
 
 /// One member of a cluster, without I/O. The caller passes in requests, messages and the time, and
 /// runs the jobs that [`Replica::poll_job`] returns.
+///
+/// The type of the state machine is erased, so that a program compiles the replica only once.
 #[derive(Clone, Debug)]
-pub struct Replica<M: StateMachine> {
+pub struct Replica {
     /// The Raft node, the options, the identity, the time and the outbox of jobs.
-    shared: Shared<M>,
+    shared: Shared,
     /// The replicated state, unless it is lent to a worker.
-    slot: Slot<M>,
+    slot: Slot,
     requests: Requests,
     applier: Applier,
-    storage: Storage<M>,
+    storage: Storage,
     integrity: Integrity,
     membership: Membership,
     peers: Peers,
@@ -114,28 +114,25 @@ pub struct Replica<M: StateMachine> {
     takeover: Takeover,
     /// The reason why this member must stop, once there is one.
     halt: Option<Halt>,
-    /// Makes the derived `Clone` and `Debug` require those traits of `M::Output`, which the queued
-    /// jobs contain.
-    outputs: PhantomData<M::Output>,
 }
 
 /// The data that recovery has read from a member's disks, from which a replica is created.
-pub(crate) struct RecoveredState<M> {
+pub(crate) struct RecoveredState {
     /// The hard state, snapshot metadata and entries that Raft restarts from.
     pub(crate) restored: Restored,
     /// The size of the part of the log that the checkpoint covers.
     pub(crate) log_size: LogSize,
     /// The state in the newest checkpoint.
-    pub(crate) state: State<M>,
+    pub(crate) state: State,
 }
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     /// Creates a replica from recovered data. See [`start`](crate::start).
     pub(crate) fn new(
         record: MemberRecord,
         options: Options,
         seed: u64,
-        recovered: RecoveredState<M>,
+        recovered: RecoveredState,
         now: Time,
     ) -> Self {
         let RecoveredState { restored, log_size, state } = recovered;
@@ -144,8 +141,9 @@ impl<M: StateMachine> Replica<M> {
             "the state is the one that the snapshot stands for"
         );
         let identity = record.identity;
+        let machine_type = state.machine_type();
         let is_inherited = record.history.initial_state == InitialState::Inherited;
-        let levels = Levels::new::<M>(options.feature_level);
+        let levels = Levels::new(machine_type, options.feature_level);
         let storage = Storage::new(&state, log_size, restored.commit_index, levels.schema());
         let applier = Applier::new(&restored, Peers::is_new_member(&restored));
         let peers = Peers::new(record, &restored, &options, now);
@@ -158,8 +156,9 @@ impl<M: StateMachine> Replica<M> {
         let placement = Placement::new(&node, &options);
         let integrity = Integrity::new(now, &options);
         let takeover = Takeover::new(state.cluster.inheritance);
+        let command_shape = levels.schema().command.clone();
         let mut replica = Replica {
-            shared: Shared::new(identity, options, levels.schema().command.clone(), node, now),
+            shared: Shared::new(identity, options, machine_type, command_shape, node, now),
             slot: Slot::Present(state),
             requests,
             applier,
@@ -172,7 +171,6 @@ impl<M: StateMachine> Replica<M> {
             levels,
             takeover,
             halt: None,
-            outputs: PhantomData,
         };
         replica.check_cluster_state();
         // The first hello must already carry the history id of the checkpoint.
@@ -183,9 +181,10 @@ impl<M: StateMachine> Replica<M> {
     // ---- Clients --------------------------------------------------------------------------------
 
     /// Proposes a command, and forwards it if another member leads. The result always arrives as a
-    /// [`Job::Reply`](crate::Job::Reply) with the returned id.
-    pub fn propose(&mut self, now: Time, command: &M::Command) -> RequestId {
-        self.propose_if(now, command, Conditions::default())
+    /// [`Job::Reply`](crate::Job::Reply) with the returned id. Panics if the state machine is not
+    /// an `M`.
+    pub fn propose<M: StateMachine>(&mut self, now: Time, command: &M::Command) -> RequestId {
+        self.propose_if::<M>(now, command, Conditions::default())
     }
 
     /// Reports for how long the next proposal has waited in the caller's admission control, in
@@ -195,16 +194,18 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Proposes a command like [`Self::propose`], to be executed only if `conditions` hold.
-    pub fn propose_if(
+    pub fn propose_if<M: StateMachine>(
         &mut self,
         now: Time,
         command: &M::Command,
         conditions: Conditions,
     ) -> RequestId {
+        assert!(self.machine_type().is::<M>(), "the command is of this replica's machine");
         self.propose_encoded(now, EncodedWrite::new::<M>(command, conditions))
     }
 
-    /// Proposes a command like [`Self::propose_if`]. `write` must have been encoded for `M`.
+    /// Proposes a command like [`Self::propose_if`]. `write` must have been encoded for this
+    /// replica's state machine.
     pub fn propose_encoded(&mut self, now: Time, write: EncodedWrite) -> RequestId {
         self.shared.observe(now);
         let rules = self.proposal_rules();
@@ -240,10 +241,10 @@ impl<M: StateMachine> Replica<M> {
     /// The result always arrives as a [`Reply::Read`]. Success means that the command will be
     /// applied or a new term begins after this call, and that this member's state is at most a few
     /// seconds behind. A further call makes a pending call fail.
-    pub fn extend_timers(&mut self, now: Time, command: &M::Command) -> RequestId {
+    pub fn extend_timers(&mut self, now: Time, command: &AnyCommand) -> RequestId {
         self.shared.observe(now);
         let level = self.levels.allowed_level(self.slot.cluster());
-        self.requests.extend_timers(&mut self.shared, level, command)
+        self.requests.extend_timers(&mut self.shared, level, command.erased())
     }
 
     /// Requests a membership change. The result always arrives as a

@@ -6,7 +6,6 @@ use tenure_raft::{NodeId, RoleKind};
 use super::Replica;
 use super::placement::tolerates_own_disk;
 use crate::health::report::ProbeId;
-use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 use crate::placement::types::{Impediment, LeaderPlacement, PlacementMessage};
 
@@ -14,7 +13,7 @@ use crate::placement::types::{Impediment, LeaderPlacement, PlacementMessage};
 /// way. By then, a follower whose machine is equally slow has reported that it cannot lead.
 const BLOCKED_TIMEOUTS: u64 = 4;
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     pub(super) fn run_round(&mut self) {
         let node = &self.shared.node;
         let is_active = self.halt.is_none()

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use super::shared::Shared;
 use crate::FeatureLevel;
-use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::proposal::command;
 
@@ -30,9 +29,9 @@ pub(super) struct ProposalRules {
 impl ProposalRules {
     /// Re-encodes a command for the cluster's feature level, so that every member can execute it.
     /// The error explains why the command needs a higher level.
-    pub(super) fn fit_to_level<M: StateMachine>(
+    pub(super) fn fit_to_level(
         self,
-        shared: &Shared<M>,
+        shared: &Shared,
         cluster: &ClusterState,
         command: Bytes,
     ) -> Result<Bytes, String> {
@@ -46,13 +45,13 @@ impl ProposalRules {
                 .map(|_| command)
                 .ok_or_else(|| "closing is new".to_owned());
         }
-        if *level == 0 || *level >= M::FEATURE_LEVEL {
+        if *level == 0 || *level >= shared.machine_type.feature_level {
             return Ok(command);
         }
         if conditions.session.is_some() && !schema.has_sessions {
             return Err("sessions are new".to_owned());
         }
         let older = schema.command.with_changed_formats_opaque(&shared.command_shape);
-        command::restrict::<M>(command, &older).map_err(|error| error.to_string())
+        command::restrict(shared.machine_type, command, &older).map_err(|error| error.to_string())
     }
 }

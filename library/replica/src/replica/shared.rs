@@ -5,13 +5,12 @@
 //! separately, so that a method's signature shows whether it reads or changes that state.
 
 use std::collections::VecDeque;
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use tenure_raft::{ClusterTime, Configuration, EntryId, Node, NodeId, Term, Time};
 
 use crate::job::Job;
-use crate::machine::{Shape, StateMachine};
+use crate::machine::{AnyOutput, MachineType, Shape};
 use crate::membership::cluster_state::{ClusterCommand, ClusterState};
 use crate::message::PeerMessage;
 use crate::proposal::command::{self, ProposalId};
@@ -20,38 +19,29 @@ use crate::{Identity, Options};
 
 /// The context that a replica lends to its components for the duration of a call.
 #[derive(Clone, Debug)]
-pub(super) struct Shared<M: StateMachine> {
+pub(super) struct Shared {
     pub(super) identity: Identity,
     pub(super) options: Options,
+    pub(super) machine_type: &'static MachineType,
     /// The structure of this release's command type, which is slow to trace again.
     pub(super) command_shape: Arc<Shape>,
     pub(super) node: Node,
     /// The latest time that any input has reported.
     pub(super) now: Time,
     /// The outbox: the jobs that the caller has not polled yet, oldest first.
-    jobs: VecDeque<Job<M>>,
-    /// Makes the derived `Clone` and `Debug` require those traits of `M::Output`, which `jobs`
-    /// contains.
-    outputs: PhantomData<M::Output>,
+    jobs: VecDeque<Job>,
 }
 
-impl<M: StateMachine> Shared<M> {
+impl Shared {
     pub(super) fn new(
         identity: Identity,
         options: Options,
+        machine_type: &'static MachineType,
         command_shape: Arc<Shape>,
         node: Node,
         now: Time,
     ) -> Self {
-        Shared {
-            identity,
-            options,
-            command_shape,
-            node,
-            now,
-            jobs: VecDeque::new(),
-            outputs: PhantomData,
-        }
+        Shared { identity, options, machine_type, command_shape, node, now, jobs: VecDeque::new() }
     }
 
     /// Advances the time to `now`, unless it is later already.
@@ -61,11 +51,11 @@ impl<M: StateMachine> Shared<M> {
 
     // ---- The outbox -----------------------------------------------------------------------------
 
-    pub(super) fn push(&mut self, job: Job<M>) {
+    pub(super) fn push(&mut self, job: Job) {
         self.jobs.push_back(job);
     }
 
-    pub(super) fn push_all(&mut self, jobs: impl IntoIterator<Item = Job<M>>) {
+    pub(super) fn push_all(&mut self, jobs: impl IntoIterator<Item = Job>) {
         self.jobs.extend(jobs);
     }
 
@@ -82,7 +72,7 @@ impl<M: StateMachine> Shared<M> {
     }
 
     /// Responds to a request with a reply that does not come from applying an entry.
-    pub(super) fn reply(&mut self, request: RequestId, reply: Reply<M::Output>) {
+    pub(super) fn reply(&mut self, request: RequestId, reply: Reply<AnyOutput>) {
         self.push(Job::Reply { request, reply, index: self.node.log().last_applied() });
     }
 
@@ -90,7 +80,7 @@ impl<M: StateMachine> Shared<M> {
         !self.jobs.is_empty()
     }
 
-    pub(super) fn pop_job(&mut self) -> Option<Job<M>> {
+    pub(super) fn pop_job(&mut self) -> Option<Job> {
         self.jobs.pop_front()
     }
 

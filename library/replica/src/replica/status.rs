@@ -5,7 +5,7 @@ use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Node, NodeId, Stat
 use super::{Halt, Replica};
 use crate::health::report::LatencyReport;
 use crate::identity::{Hello, HistoryId, Incarnation, LogDigest};
-use crate::machine::StateMachine;
+use crate::machine::{AnyMachine, MachineType, StateMachine};
 use crate::message::{BackupProgress, PeerMessage};
 use crate::state::Position;
 use crate::{Identity, MemberInfo, MemberRecord};
@@ -59,7 +59,7 @@ pub struct Lag {
     pub bytes: u64,
 }
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     /// Returns the member's current status.
     pub fn status(&self) -> ReplicaStatus {
         let (pending_writes, pending_reads) = self.pending();
@@ -173,9 +173,21 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// Until the member [has caught up](Self::has_caught_up), the state may be older than it was
     /// before a restart.
-    pub fn machine(&self) -> Option<&M> {
+    ///
+    /// Panics if the state machine is not an `M`.
+    pub fn machine<M: StateMachine>(&self) -> Option<&M> {
+        Some(self.any_machine()?.downcast_ref())
+    }
+
+    /// The state machine, as [`Self::machine`] returns it, but with its type erased.
+    pub fn any_machine(&self) -> Option<&AnyMachine> {
         // A failed upgrade may have left half of its changes.
         if matches!(self.halt, Some(Halt::Apply(_))) { None } else { self.slot.machine() }
+    }
+
+    /// The description of the state machine's type.
+    pub fn machine_type(&self) -> &'static MachineType {
+        self.shared.machine_type
     }
 
     /// The last entry that [`machine`](Self::machine) reflects. After a start, a database may be

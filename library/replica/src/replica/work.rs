@@ -14,7 +14,7 @@ use crate::checkpoint::job::CheckpointJob;
 use crate::identity::IdentityFault;
 use crate::job::Job;
 use crate::log::job::LogJob;
-use crate::machine::{Effects, Garbage, Notice, StateMachine, StateReplaced};
+use crate::machine::{Effects, Garbage, Notice, StateReplaced};
 use crate::membership::cluster_state::ClusterCommand;
 use crate::message::{PeerMessage, Repair};
 use crate::options::EarlyCommit;
@@ -27,10 +27,10 @@ use crate::state::State;
 /// microseconds. A transaction writes whole pages, so a few large ones cost less than many small.
 const TRANSACTION_INTERVAL_US: u64 = 10_000;
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     /// Returns the next job. After one or more inputs, call it until it returns `None`.
     #[must_use]
-    pub fn poll_job(&mut self) -> Option<Job<M>> {
+    pub fn poll_job(&mut self) -> Option<Job> {
         if !self.shared.has_jobs() {
             self.work();
         }
@@ -194,7 +194,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns the next entry to apply in the event loop, or `None` if there is none or apply must
     /// wait, for example for a checkpoint. Halts this member if it cannot execute the entry.
-    fn next_fast_entry(&mut self) -> Option<FastEntry<M::Command>> {
+    fn next_fast_entry(&mut self) -> Option<FastEntry> {
         if self.halt.is_some()
             || !self.applier.is_ready()
             || self.storage.blocks_apply(&self.shared, &self.slot)
@@ -238,7 +238,7 @@ impl<M: StateMachine> Replica<M> {
         let is_leader = self.shared.node.leader_id() == Some(self.shared.node.id());
         if must_wait {
             Time::NEVER
-        } else if M::HAS_DATABASE && !is_leader && self.pending() == (0, 0) {
+        } else if self.shared.machine_type.has_database && !is_leader && self.pending() == (0, 0) {
             at.max(self.applier.job_began_at().after(TRANSACTION_INTERVAL_US))
         } else {
             at
@@ -246,7 +246,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Passes the outcome of an applied entry to each component that it concerns.
-    pub(super) fn on_applied(&mut self, outcome: Outcome<M::Output>) {
+    pub(super) fn on_applied(&mut self, outcome: Outcome) {
         let id = outcome.id;
         self.applier.on_applied(id);
         // The states after the entries that were recovered at the start are not compared.
@@ -275,7 +275,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Replaces the state; the old one is freed in the background.
-    pub(super) fn replace_state(&mut self, state: State<M>) {
+    pub(super) fn replace_state(&mut self, state: State) {
         if let Some(before) = self.slot.replace(state) {
             self.shared.push(Job::Discard(Garbage::new(before)));
         }
@@ -283,7 +283,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Replaces the state with that of a received snapshot.
-    pub(super) fn finish_install(&mut self, installed: Installed<M>) {
+    pub(super) fn finish_install(&mut self, installed: Installed) {
         let Installed { last_included, state } = installed;
         assert!(
             !self.applier.is_running(),
@@ -306,7 +306,7 @@ impl<M: StateMachine> Replica<M> {
         let cluster = self.slot.cluster();
         // A member that is still inheriting does not wait for the level, because the predecessor's
         // log has no levels.
-        let knows_level = self.levels.knows_level::<M>(cluster, self.applier.has_caught_up())
+        let knows_level = self.levels.knows_level(cluster, self.applier.has_caught_up())
             || self.takeover.is_inheriting(&self.shared.node);
         ProposalRules {
             allowed_level: self.levels.allowed_level(cluster),
@@ -345,7 +345,7 @@ impl<M: StateMachine> Replica<M> {
     /// Responds to the reads whose read index is applied. If such a read was the first step of a
     /// membership change, lets that change begin instead.
     fn serve_reads(&mut self) {
-        if self.machine().is_none() || self.is_settling() || self.integrity.is_log_unmatched() {
+        if self.any_machine().is_none() || self.is_settling() || self.integrity.is_log_unmatched() {
             return;
         }
         let ready = self.requests.take_ready_reads(self.shared.node.log().last_applied());

@@ -13,31 +13,32 @@ use crate::checkpoint::worker::CheckpointWorker;
 use crate::database::IMPORT_INDEX;
 use crate::feature_level::{FeatureLevel, Incompatible, Release};
 use crate::identity::first_after;
-use crate::machine::StateMachine;
+use crate::machine::AnyMachine;
 use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
 use crate::state::State;
 
 /// A restore in progress, which writes a backup's checkpoint into the checkpoint directory of a
 /// member that has never run. The member has no checkpoint until [`FirstCheckpoint::write`].
-pub struct Restore<M, D: Disk> {
+pub struct Restore<D: Disk> {
     checkpoints: CheckpointWorker<D>,
-    state: State<M>,
+    state: State,
     offset: u64,
     level: FeatureLevel,
 }
 
-impl<M: StateMachine, D: Disk> Restore<M, D> {
+impl<D: Disk> Restore<D> {
     /// Begins a restore. `machine` must be in its initial state.
     ///
     /// # Errors
     ///
     /// Fails if the directory cannot be opened, already has a checkpoint, or the machine's
     /// database is not empty.
-    pub fn begin(checkpoint_disk: D, machine: M) -> Result<Self, RecoveryError> {
+    pub fn begin(checkpoint_disk: D, machine: AnyMachine) -> Result<Self, RecoveryError> {
         State::check_unused(&machine)?;
         let mut state = State::new(machine, Index(0));
         let checkpoints = open_empty(checkpoint_disk, &mut state)?;
-        Ok(Restore { checkpoints, state, offset: 0, level: FeatureLevel(M::FEATURE_LEVEL) })
+        let level = FeatureLevel(state.machine_type().feature_level);
+        Ok(Restore { checkpoints, state, offset: 0, level })
     }
 
     /// Sets whether the backup may have the artificial feature level of
@@ -45,7 +46,7 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
     #[doc(hidden)]
     #[must_use]
     pub fn imitating_next_release(self, imitates: bool) -> Self {
-        Restore { level: FeatureLevel::of::<M>(imitates), ..self }
+        Restore { level: FeatureLevel::of(self.state.machine_type(), imitates), ..self }
     }
 
     /// Stores the next bytes of the checkpoint, in the format that is sent to a follower without a
@@ -73,10 +74,10 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
     ///
     /// Fails if the checkpoint is incomplete or corrupt, does not match `snapshot`, or cannot be
     /// loaded by this release.
-    pub fn load(self, snapshot: Snapshot) -> Result<Replay<M, D>, RecoveryError> {
+    pub fn load(self, snapshot: Snapshot) -> Result<Replay<D>, RecoveryError> {
         let Restore { mut checkpoints, mut state, level, .. } = self;
         let loaded = checkpoints.load_incoming(&mut state);
-        let release = Release::new::<M>(level);
+        let release = Release::new(state.machine_type(), level);
         // Checked first, because an incompatible release best explains why the checkpoint does not
         // load.
         release.check(state.cluster.level, &state.cluster.schema)?;
@@ -92,17 +93,17 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
 
 /// The state of a backup, to which later entries of its log can be applied. No clock runs, and no
 /// timer fires.
-pub struct Replay<M, D: Disk> {
+pub struct Replay<D: Disk> {
     checkpoints: CheckpointWorker<D>,
-    state: State<M>,
+    state: State,
     /// The snapshot metadata of the current state: its last entry, time and configuration.
     snapshot: Snapshot,
     release: Release,
 }
 
-impl<M: StateMachine, D: Disk> Replay<M, D> {
+impl<D: Disk> Replay<D> {
     /// The state after the entries applied so far.
-    pub fn state(&self) -> &State<M> {
+    pub fn state(&self) -> &State {
         &self.state
     }
 
@@ -137,7 +138,11 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
     /// Fails if this release cannot execute the entry, or the state machine cannot read data that
     /// the entry needs.
     pub fn apply(&mut self, entry: Entry) -> Result<(), RecoveryError> {
-        check_understood(&entry, &self.release, FeatureLevel(M::FEATURE_LEVEL))?;
+        check_understood(
+            &entry,
+            &self.release,
+            FeatureLevel(self.state.machine_type().feature_level),
+        )?;
         let id = entry.id;
         let time = entry.time;
         let next = if let Payload::Configuration(next) = &entry.payload {
@@ -172,7 +177,7 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
     }
 
     /// Ends the replay, and turns the state into that of a new cluster.
-    pub fn finish(self) -> FirstCheckpoint<M, D> {
+    pub fn finish(self) -> FirstCheckpoint<D> {
         let Replay { checkpoints, mut state, snapshot, .. } = self;
         let last_included = first_after(snapshot.last_included);
         (state.applied_index, state.cluster) =
@@ -183,13 +188,13 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
 
 /// The state with which a restored cluster begins, before it is written.
 #[must_use]
-pub struct FirstCheckpoint<M, D: Disk> {
+pub struct FirstCheckpoint<D: Disk> {
     checkpoints: CheckpointWorker<D>,
-    state: State<M>,
+    state: State,
     snapshot: Snapshot,
 }
 
-impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
+impl<D: Disk> FirstCheckpoint<D> {
     /// Treats `machine` as the result of entry 1. `term` is the term of the cluster that the state
     /// comes from, or 0. `id` identifies the state in a database.
     ///
@@ -199,7 +204,7 @@ impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
     /// database belongs to a cluster.
     pub fn import(
         checkpoint_disk: D,
-        machine: M,
+        machine: AnyMachine,
         term: Term,
         id: u64,
     ) -> Result<Self, RecoveryError> {
@@ -222,17 +227,14 @@ impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
     /// verified state of a cluster, or if this release is too old for it.
     pub fn adopt(
         checkpoint_disk: D,
-        machine: M,
+        machine: AnyMachine,
         id: u64,
         feature_level: u8,
-    ) -> Result<Self, RecoveryError>
-    where
-        M: crate::Database,
-    {
+    ) -> Result<Self, RecoveryError> {
         let mut state = State::new(machine, Index(0));
         let checkpoints = open_empty(checkpoint_disk, &mut state)?;
         let details = state.database.check_adoptable(&state.machine)?;
-        let own = FeatureLevel::of::<M>(false);
+        let own = FeatureLevel::of(state.machine_type(), false);
         let cluster = FeatureLevel(details.feature_level);
         if cluster > own {
             return Err(Incompatible::TooOld { cluster, own }.into());
@@ -249,9 +251,11 @@ impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
     /// Declares that the imported state has had the upgrades up to `level`, or up to the machine's
     /// own level if that is lower.
     pub fn at_feature_level(mut self, level: u8) -> Self {
-        self.state.cluster.level = level.min(M::FEATURE_LEVEL);
-        if level >= M::FEATURE_LEVEL {
-            self.state.cluster.schema = Release::new::<M>(FeatureLevel(M::FEATURE_LEVEL)).schema;
+        let machine_type = self.state.machine_type();
+        let own = machine_type.feature_level;
+        self.state.cluster.level = level.min(own);
+        if level >= own {
+            self.state.cluster.schema = Release::new(machine_type, FeatureLevel(own)).schema;
             if let Some(limits) = self.state.cluster.schema.session_limits {
                 Arc::make_mut(&mut self.state.sessions).set_limits(limits, self.snapshot.time);
             }
@@ -271,10 +275,7 @@ impl<M: StateMachine, D: Disk> FirstCheckpoint<M, D> {
 }
 
 /// Opens the checkpoint directory of a member that has never run.
-fn open_empty<M: StateMachine, D: Disk>(
-    disk: D,
-    state: &mut State<M>,
-) -> Result<CheckpointWorker<D>, RecoveryError> {
+fn open_empty<D: Disk>(disk: D, state: &mut State) -> Result<CheckpointWorker<D>, RecoveryError> {
     let (checkpoints, newest) = CheckpointWorker::open(disk, 0, state)?;
     if newest.is_some() {
         return Err(RecoveryError::Mismatch("the data directory is not empty".to_owned()));

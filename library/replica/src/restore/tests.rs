@@ -23,8 +23,8 @@ fn raise_level(level: u8) -> Entry {
 #[test]
 fn an_old_release_does_not_replay_past_an_upgrade() {
     let Restore { checkpoints, state, .. } =
-        Restore::begin(MemoryDisk::new(), Text::default()).unwrap();
-    let release = Release::new::<Text>(FeatureLevel(1));
+        Restore::begin(MemoryDisk::new(), Text::default().into()).unwrap();
+    let release = Release::new(crate::MachineType::of::<Text>(), FeatureLevel(1));
     let mut replay = Replay { checkpoints, state, snapshot: Snapshot::default(), release };
     replay.apply(raise_level(1)).unwrap();
     let error = replay.apply(raise_level(2)).unwrap_err();

@@ -10,7 +10,7 @@ use std::io;
 
 use bytes::{Buf, BufMut};
 use tenure_raft::{ClusterTime, EntryId, Index, Snapshot, Term};
-use tenure_replica::StateMachine;
+use tenure_replica::MachineType;
 use tenure_replica::record::{decode_configuration, encode_configuration};
 
 use crate::error::StartError;
@@ -64,9 +64,9 @@ impl Manifest {
     /// # Errors
     ///
     /// Returns [`StartError::Backup`] with both names if it has not.
-    pub fn check_machine<M: StateMachine>(&self) -> Result<(), StartError> {
+    pub fn check_machine(&self, machine_type: &MachineType) -> Result<(), StartError> {
         let found = &self.state_machine;
-        let own = M::name();
+        let own = machine_type.name();
         if *found == own {
             return Ok(());
         }

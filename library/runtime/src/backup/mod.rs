@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use tenure_disk::AnyDisk;
 use tenure_raft::{ClusterTime, Entry, EntryId, Index, Term};
-use tenure_replica::{BackupProgress, Failure, FirstCheckpoint, Restore, StateMachine};
+use tenure_replica::{AnyMachine, BackupProgress, Failure, FirstCheckpoint, Restore, StateMachine};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{MutexGuard, mpsc};
 
@@ -125,7 +125,8 @@ impl<M: StateMachine> Member<M> {
     /// result may be empty. Returns `None` if the entry at `first` has been compacted.
     #[doc(hidden)]
     pub async fn read_log(&self, first: Index, last: Index) -> Result<Option<Vec<Entry>>, Failure> {
-        self.request(|reply| Request::Entries(Box::new(EntriesRequest { first, last, reply })))
+        self.shared
+            .request(|reply| Request::Entries(Box::new(EntriesRequest { first, last, reply })))
             .await
     }
 
@@ -168,7 +169,7 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
         let hold = Arc::downgrade(&self.hold);
         let request =
             |reply| Request::Chunk(Box::new(ChunkRequest { min_index, offset, hold, reply }));
-        let next = self.member.request(request).await?.ok_or(BackupError::Unreadable)?;
+        let next = self.member.shared.request(request).await?.ok_or(BackupError::Unreadable)?;
         self.offset += next.chunk.data.len() as u64;
         Ok(next)
     }
@@ -209,7 +210,9 @@ pub async fn restore<M: StateMachine>(
     options.check()?;
     let mut frames = Frames::default();
     let (id, manifest) = frames.read_header(&mut backup).await.map_err(StartError::Backup)?;
-    manifest.check_machine::<M>()?;
+    let machine = AnyMachine::from(machine);
+    let machine_type = machine.machine_type();
+    manifest.check_machine(machine_type)?;
     let info = BackupInfo::new(id, &manifest);
     let (chunks, received) = mpsc::channel(1);
     let read = async move {
@@ -224,19 +227,19 @@ pub async fn restore<M: StateMachine>(
     };
     let own = options.clone();
     let write = async move {
-        restore_member(&own, id, |disk| load(disk, machine, manifest, received)).await
+        restore_member(machine_type, &own, id, |disk| load(disk, machine, manifest, received)).await
     };
     let (read, written) = tokio::join!(read, options.host.off_thread(write));
     read.map_err(StartError::Backup).and(written).map(|()| info)
 }
 
 /// Loads the state from the backup's data frames. An empty chunk marks the end of the backup.
-async fn load<M: StateMachine>(
+async fn load(
     checkpoint_disk: AnyDisk,
-    machine: M,
+    machine: AnyMachine,
     manifest: Manifest,
     mut chunks: mpsc::Receiver<Bytes>,
-) -> Result<FirstCheckpoint<M, AnyDisk>, StartError> {
+) -> Result<FirstCheckpoint<AnyDisk>, StartError> {
     let mut restore = Restore::begin(checkpoint_disk, machine)?;
     loop {
         match chunks.recv().await {

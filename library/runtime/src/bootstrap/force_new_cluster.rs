@@ -7,7 +7,7 @@
 
 use tenure_disk::AnyDisk;
 use tenure_replica::identity::History;
-use tenure_replica::{RecoveryError, Start, State, StateMachine, recover};
+use tenure_replica::{RecoveryError, Start, State, recover};
 
 use crate::bootstrap::directories::Directories;
 use crate::bootstrap::rivals::{Endpoint, check_no_rivals};
@@ -19,15 +19,16 @@ use crate::options::Options;
 /// running, or if a read replica still has a leader.
 ///
 /// The new history replaces the member's own, and also `replaced`.
-pub(super) async fn remove_other_members<M: StateMachine>(
+pub(super) async fn remove_other_members(
     options: &Options,
     directories: &Directories,
     member_disk: &AnyDisk,
     start: &mut Start,
-    mut state: State<M>,
+    mut state: State,
     endpoint: &Endpoint,
     replaced: Option<&History>,
-) -> Result<State<M>, StartError> {
+) -> Result<State, StartError> {
+    let has_database = state.machine_type().has_database;
     let member_id = start.record.identity.member_id;
     let survivor = directories.with_space(|| {
         Ok(recover(start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
@@ -49,7 +50,7 @@ pub(super) async fn remove_other_members<M: StateMachine>(
     record.fault = None;
     record.save(member_disk)?;
     let written = forced.write();
-    if matches!(written, Err(RecoveryError::DiskFull { .. })) && !M::HAS_DATABASE {
+    if matches!(written, Err(RecoveryError::DiskFull { .. })) && !has_database {
         // The error says that nothing has changed, so no later start may complete the recovery.
         // But a database has the uncommitted entries by now.
         before.save(member_disk)?;

@@ -11,7 +11,8 @@ use tenure_raft::{Configuration, EntryId, Index, NodeId};
 use tenure_replica::identity::{InitialState, LogDigest};
 use tenure_replica::takeover::{self, InheritedLog, InheritedState};
 use tenure_replica::{
-    Identity, IdentityError, MemberInfo, MemberRecord, Start, State, StateMachine, recover,
+    AnyMachine, Identity, IdentityError, MachineType, MemberInfo, MemberRecord, Start, State,
+    recover,
 };
 
 use super::directories::Directories;
@@ -28,10 +29,7 @@ use crate::options::Options;
 /// # Errors
 ///
 /// Fails if the data directory is in use, or cannot be written.
-pub fn write_state<M: StateMachine>(
-    options: &Options,
-    state: InheritedState<M>,
-) -> Result<(), StartError> {
+pub fn write_state(options: &Options, state: InheritedState) -> Result<(), StartError> {
     let _lock = Directories::new(options).member_disk()?;
     Ok(takeover::write_state(Directories::new(options).checkpoint_disk()?, state)?)
 }
@@ -77,7 +75,8 @@ impl std::fmt::Debug for InheritedMember {
 /// # Errors
 ///
 /// Fails if the data directory is in use, or cannot be written.
-pub fn claim<M: StateMachine>(
+pub fn claim(
+    machine_type: &MachineType,
     options: &Options,
     inherited: InheritedMember,
 ) -> Result<(), StartError> {
@@ -87,18 +86,18 @@ pub fn claim<M: StateMachine>(
     if configuration.is_empty() {
         directories.prepare_log(false, log_options(options))?;
     }
-    let mut record = new_record::<M>(options, cluster_id, member_id, configuration);
+    let mut record = new_record(machine_type, options, cluster_id, member_id, configuration);
     (record.history.initial_state, record.contacts) = (InitialState::Inherited, contacts);
     log_owner::record(&directories.log_disk()?, record.identity)?;
     Ok(record.save(&disk)?)
 }
 
 /// The data of a stopped member.
-pub struct Stopped<M> {
+pub struct Stopped {
     /// The ids of the member, its cluster and its data directory.
     pub identity: Identity,
     /// The state after applying the whole log, including any uncommitted entries at its end.
-    pub state: State<M>,
+    pub state: State,
     /// The membership at the end of the log.
     pub configuration: Configuration,
     /// The index and term of the last log entry.
@@ -113,7 +112,7 @@ pub struct Stopped<M> {
     pub follows_predecessor: bool,
 }
 
-impl<M> std::fmt::Debug for Stopped<M> {
+impl std::fmt::Debug for Stopped {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Stopped").finish_non_exhaustive()
     }
@@ -124,10 +123,7 @@ impl<M> std::fmt::Debug for Stopped<M> {
 /// # Errors
 ///
 /// Fails if the data directory is in use, belongs to no member, or cannot be recovered.
-pub fn read_stopped<M: StateMachine>(
-    options: &Options,
-    machine: M,
-) -> Result<Stopped<M>, StartError> {
+pub fn read_stopped(options: &Options, machine: AnyMachine) -> Result<Stopped, StartError> {
     let directories = Directories::new(options);
     let disk = directories.member_disk()?;
     let log_options = log_options(options);

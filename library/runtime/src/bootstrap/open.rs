@@ -9,8 +9,8 @@ use tenure_net::tls::Tls;
 use tenure_raft::{Configuration, Index, NodeId, Time};
 use tenure_replica::identity::{BootstrapFlags, History, InitialState, owner_named_by};
 use tenure_replica::{
-    CheckpointWorker, DatabaseError, FirstCheckpoint, IdentityError, MemberInfo, MemberRecord,
-    RecoveryError, Start, Started, State, StateMachine, opaque_paths, recover,
+    AnyMachine, CheckpointWorker, DatabaseError, FirstCheckpoint, IdentityError, MachineType,
+    MemberInfo, MemberRecord, RecoveryError, Start, Started, State, recover,
 };
 
 use crate::bootstrap::directories::{Directories, log_options};
@@ -21,21 +21,22 @@ use crate::error::{OptionsError, StartError};
 use crate::options::Options;
 
 /// A member that is ready to run.
-pub(crate) struct Opened<M: StateMachine> {
-    pub(crate) started: Started<M, AnyDisk>,
+pub(crate) struct Opened {
+    pub(crate) started: Started<AnyDisk>,
     /// The directory that holds the member's metadata (`MemberRecord`).
     pub(crate) member_disk: AnyDisk,
 }
 
 /// Returns the persistent metadata of a member that has never been started.
-pub(super) fn new_record<M: StateMachine>(
+pub(super) fn new_record(
+    machine_type: &MachineType,
     options: &Options,
     cluster_id: u64,
     member_id: NodeId,
     founders: Configuration,
 ) -> MemberRecord {
     let mut record = MemberRecord::new(cluster_id, member_id, options.host.random(), founders);
-    record.state_machine = state_machine_name::<M>(options);
+    record.state_machine = state_machine_name(machine_type, options);
     record.flags = BootstrapFlags {
         token: options.token().to_owned(),
         cluster: options.initial_cluster.clone().unwrap_or_default(),
@@ -47,21 +48,35 @@ pub(super) fn new_record<M: StateMachine>(
 /// Returns the state machine name that the member stores in its metadata and sends in handshakes.
 /// If the process runs several Raft groups, the name includes the member's group: all groups have
 /// the same addresses, so nothing else distinguishes their data directories.
-fn state_machine_name<M: StateMachine>(options: &Options) -> String {
-    options.host.group().map_or_else(M::name, |group| format!("{} in group {group}", M::name()))
+fn state_machine_name(machine_type: &MachineType, options: &Options) -> String {
+    let name = machine_type.name();
+    match options.host.group() {
+        Some(group) => format!("{name} in group {group}"),
+        None => name,
+    }
 }
 
 /// Builds the persistent metadata of a member that bootstraps a new cluster, from the options.
-async fn founder_record<M: StateMachine>(options: &Options) -> Result<MemberRecord, StartError> {
+async fn founder_record(
+    machine_type: &MachineType,
+    options: &Options,
+) -> Result<MemberRecord, StartError> {
     let founders = options.founders()?;
     founders.check_advertised(&options.advertised_urls()?).await?;
-    Ok(new_record::<M>(options, founders.cluster_id(), founders.own_id(), founders.configuration()))
+    Ok(new_record(
+        machine_type,
+        options,
+        founders.cluster_id(),
+        founders.own_id(),
+        founders.configuration(),
+    ))
 }
 
 /// Builds the persistent metadata of a member that was added to an existing cluster, after
 /// requesting its id from the cluster. The metadata has no initial configuration: the member learns
 /// the membership from the log.
-async fn joiner_record<M: StateMachine>(
+async fn joiner_record(
+    machine_type: &MachineType,
     options: &Options,
     tls: &Tls,
 ) -> Result<MemberRecord, StartError> {
@@ -75,7 +90,7 @@ async fn joiner_record<M: StateMachine>(
     .await;
     let (member_id, cluster) = found.map_err(StartError::Join)?;
     let mut record =
-        new_record::<M>(options, cluster.cluster_id, member_id, Configuration::default());
+        new_record(machine_type, options, cluster.cluster_id, member_id, Configuration::default());
     record.history = cluster.history;
     for member in cluster.members {
         let info =
@@ -88,7 +103,8 @@ async fn joiner_record<M: StateMachine>(
 /// Builds the metadata with which a wiped member joins again under a new id, after its peers have
 /// rejected its old identity. Returns `None` if the member was not rejected, if its directory
 /// contains a checkpoint, a vote or an entry, or if the cluster has no new member at this address.
-async fn rejoiner_record<M: StateMachine>(
+async fn rejoiner_record(
+    machine_type: &MachineType,
     options: &Options,
     tls: &Tls,
 ) -> Result<Option<MemberRecord>, StartError> {
@@ -99,7 +115,7 @@ async fn rejoiner_record<M: StateMachine>(
     if !directories.hold_nothing(log_options(options))? {
         return Ok(None);
     }
-    match joiner_record::<M>(options, tls).await {
+    match joiner_record(machine_type, options, tls).await {
         Ok(new) => Ok((new.identity.member_id != refused.identity.member_id).then_some(new)),
         Err(error) => {
             tracing::warn!(%error, "cannot join as a new member");
@@ -122,23 +138,25 @@ fn was_refused(record: &MemberRecord) -> bool {
 /// Fails if `load` does, if the data directory already has a member's data or cannot be written, or
 /// if the options do not describe a valid initial cluster. A partly restored member does not start,
 /// but the restore can be repeated.
-pub async fn restore_member<M, E, F>(
+pub async fn restore_member<E, F>(
+    machine_type: &MachineType,
     options: &Options,
     hash: u64,
     load: impl FnOnce(AnyDisk) -> F,
 ) -> Result<(), E>
 where
-    M: StateMachine,
     E: From<StartError>,
-    F: Future<Output = Result<FirstCheckpoint<M, AnyDisk>, E>>,
+    F: Future<Output = Result<FirstCheckpoint<AnyDisk>, E>>,
 {
-    let (disk, founders) = prepare_restore::<M>(options, InitialState::Restored(hash)).await?;
+    let (disk, founders) =
+        prepare_restore(machine_type, options, InitialState::Restored(hash)).await?;
     Ok(load(disk).await?.write(founders).map_err(StartError::from)?)
 }
 
 /// Creates the data directory of a restored member, except for its checkpoint. Returns the
 /// checkpoint directory, and the configuration of the new cluster.
-async fn prepare_restore<M: StateMachine>(
+async fn prepare_restore(
+    machine_type: &MachineType,
     options: &Options,
     initial_state: InitialState,
 ) -> Result<(AnyDisk, Configuration), StartError> {
@@ -159,7 +177,7 @@ async fn prepare_restore<M: StateMachine>(
     {
         return Err(StartError::NotEmpty { data_dir: directories.log });
     }
-    let mut record = founder_record::<M>(options).await?;
+    let mut record = founder_record(machine_type, options).await?;
     record.history.initial_state = initial_state;
     // Save the record first, so that an interrupted restore does not look like an empty directory.
     record.save(&directories.member_disk()?)?;
@@ -191,21 +209,22 @@ pub fn check_format(options: &Options) -> Result<(), StartError> {
 /// # Errors
 ///
 /// Fails if that start would fail. After [`StartError::OthersRun`], the data is unchanged.
-pub async fn force<M: StateMachine>(
+pub async fn force(
     options: &Options,
-    machine: M,
+    machine: AnyMachine,
     replaced: &History,
 ) -> Result<(), StartError> {
     open(options, machine, &Endpoint::bind(options).await?, Some(replaced)).await.map(drop)
 }
 
 /// Opens the data directory and recovers its content. With `replaced`, acts like [`force`] first.
-pub(crate) async fn open<M: StateMachine>(
+pub(crate) async fn open(
     options: &Options,
-    machine: M,
+    machine: AnyMachine,
     endpoint: &Endpoint,
     replaced: Option<&History>,
-) -> Result<Opened<M>, StartError> {
+) -> Result<Opened, StartError> {
+    let machine_type = machine.machine_type();
     check_format(options)?;
     if !options.is_bootstrapped() {
         // A refused start must not leave a data directory, which would prevent an import.
@@ -218,10 +237,10 @@ pub(crate) async fn open<M: StateMachine>(
         return Box::pin(open_replacement(options, machine, endpoint, loss)).await;
     }
     let new = match (options.is_bootstrapped(), options.join_existing) {
-        (true, true) => rejoiner_record::<M>(options, &endpoint.tls).await?,
+        (true, true) => rejoiner_record(machine_type, options, &endpoint.tls).await?,
         (true, false) => None,
-        (false, true) => Some(joiner_record::<M>(options, &endpoint.tls).await?),
-        (false, false) => Some(founder_record::<M>(options).await?),
+        (false, true) => Some(joiner_record(machine_type, options, &endpoint.tls).await?),
+        (false, false) => Some(founder_record(machine_type, options).await?),
     };
     let directories = Directories::new(options);
     let log_options = log_options(options);
@@ -253,7 +272,14 @@ pub(crate) async fn open<M: StateMachine>(
         record.was_forced = false;
         record.save(&member_disk)?;
     }
-    check::<M>(options, &record, &state_machine_name::<M>(options), is_forcing, has_checkpoint)?;
+    check(
+        machine_type,
+        options,
+        &record,
+        &state_machine_name(machine_type, options),
+        is_forcing,
+        has_checkpoint,
+    )?;
 
     // Reserve the space before the record is saved, so that later starts do not need more space
     // than is available.
@@ -305,7 +331,7 @@ pub(crate) async fn open<M: StateMachine>(
 }
 
 /// Logs what recovery has repaired, and what it could not check.
-fn warn_at_start<M: StateMachine>(started: &Started<M, AnyDisk>) {
+fn warn_at_start(started: &Started<AnyDisk>) {
     if let Some(torn) = &started.torn_tail {
         tracing::warn!(
             segment = %torn.segment.display(),
@@ -313,7 +339,7 @@ fn warn_at_start<M: StateMachine>(started: &Started<M, AnyDisk>) {
             "truncated a torn write at the end of the WAL"
         );
     }
-    let opaque = opaque_paths::<M>();
+    let opaque = started.replica.machine_type().opaque_paths();
     if !opaque.is_empty() {
         tracing::warn!(
             paths = opaque.join(", "),
@@ -324,29 +350,30 @@ fn warn_at_start<M: StateMachine>(started: &Started<M, AnyDisk>) {
 }
 
 /// Has the member replaced, and joins its cluster.
-async fn open_replacement<M: StateMachine>(
+async fn open_replacement(
     options: &Options,
-    machine: M,
+    machine: AnyMachine,
     endpoint: &Endpoint,
     loss: Loss,
-) -> Result<Opened<M>, StartError> {
+) -> Result<Opened, StartError> {
     lost::replace(options, &endpoint.tls, loss).await?;
     let joining = options.clone().join_existing(true).replace_if_lost(false);
     open_boxed(&joining, machine, endpoint).await
 }
 
 /// Calls [`open`] through a named type, which the recursion needs.
-fn open_boxed<'a, M: StateMachine>(
+fn open_boxed<'a>(
     options: &'a Options,
-    machine: M,
+    machine: AnyMachine,
     endpoint: &'a Endpoint,
-) -> Pin<Box<dyn Future<Output = Result<Opened<M>, StartError>> + Send + 'a>> {
+) -> Pin<Box<dyn Future<Output = Result<Opened, StartError>> + Send + 'a>> {
     Box::pin(open(options, machine, endpoint, None))
 }
 
 /// Checks that a member may be started, given `record`, the metadata in its data directory.
 /// Bootstrap options that differ from the stored ones are ignored with a warning.
-fn check<M: StateMachine>(
+fn check(
+    machine_type: &MachineType,
     options: &Options,
     record: &MemberRecord,
     state_machine: &str,
@@ -376,7 +403,7 @@ fn check<M: StateMachine>(
     }
     // The others would form a second cluster with empty databases, and acknowledge writes.
     let is_first_start = has_checkpoint && record.identity.incarnation == 0;
-    if M::HAS_DATABASE
+    if machine_type.has_database
         && is_first_start
         && options.founders()?.cluster_id() != record.identity.cluster_id
     {

@@ -5,9 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Weak;
 
 use tenure_raft::{Entry, EntryId, Index, NodeId, Snapshot, SnapshotChunk};
-use tenure_replica::{
-    CheckpointDone, CheckpointJob, CopyDone, LogJob, Position, Replica, StateMachine,
-};
+use tenure_replica::{CheckpointDone, CheckpointJob, CopyDone, LogJob, Position, Replica};
 use tokio::sync::oneshot;
 
 /// The maximum size of a checkpoint chunk, and the size limit of one read of log entries.
@@ -74,9 +72,9 @@ pub(super) struct Backup {
 impl Backup {
     /// Returns the job that reads the requested entries. If none of them is available, replies at
     /// once and returns `None`.
-    pub(super) fn read_log<M: StateMachine>(
+    pub(super) fn read_log(
         &mut self,
-        replica: &Replica<M>,
+        replica: &Replica,
         request: EntriesRequest,
     ) -> Option<LogJob> {
         let EntriesRequest { first, last, reply } = request;
@@ -101,10 +99,7 @@ impl Backup {
     /// Returns the disk job that reads the checkpoint chunk requested by a backup, once a recent
     /// enough checkpoint exists. If the backup's `CheckpointReader` was dropped, allows its
     /// checkpoint to be deleted again.
-    pub(super) fn poll<M: StateMachine>(
-        &mut self,
-        replica: &mut Replica<M>,
-    ) -> Option<CheckpointJob<M>> {
+    pub(super) fn poll(&mut self, replica: &mut Replica) -> Option<CheckpointJob> {
         if self.held.take_if(|(_, hold)| hold.strong_count() == 0).is_some() {
             replica.release_checkpoint();
         }

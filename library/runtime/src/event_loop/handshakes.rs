@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_peer::{HandshakeReply, Request};
 use tenure_raft::{EntryId, NodeId};
 use tenure_replica::identity::{Hello, Mismatch, Pin, Verdict, Witness};
-use tenure_replica::{OptionNames, Replica, StateMachine};
+use tenure_replica::{OptionNames, Replica};
 use tokio::sync::oneshot;
 
 use crate::connections::{Connections, PeerConnection};
@@ -32,9 +32,9 @@ pub(super) struct Handshakes {
 impl Handshakes {
     /// Executes one step of a peer handshake on behalf of a connection's task. That task may have
     /// timed out, so a response that cannot be sent is dropped.
-    pub(super) fn on_step<M: StateMachine>(
+    pub(super) fn on_step(
         &mut self,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         peers: &Peers,
         step: HandshakeStep,
         names: &OptionNames,
@@ -89,7 +89,7 @@ impl Handshakes {
 
     /// Resumes each waiting connection once the identity that its peer presented is durably
     /// recorded, and forgets the connections that have timed out.
-    pub(super) fn release<M: StateMachine>(&mut self, replica: &Replica<M>) {
+    pub(super) fn release(&mut self, replica: &Replica) {
         let log = replica.node().log();
         let index = log.persisted_index();
         self.granted.extend(self.witnessed.extract_if(.., |(_, witness, done)| {
@@ -101,7 +101,7 @@ impl Handshakes {
     }
 }
 
-fn release_pinned<T, M: StateMachine>(waiting: &mut Waiting<T>, replica: &Replica<M>) {
+fn release_pinned<T>(waiting: &mut Waiting<T>, replica: &Replica) {
     for (_, result, done) in
         waiting.extract_if(.., |(peer, _, done)| done.is_closed() || replica.is_pinned(*peer))
     {
@@ -111,18 +111,14 @@ fn release_pinned<T, M: StateMachine>(waiting: &mut Waiting<T>, replica: &Replic
 
 /// Pins the process that has sent `hello`, and disconnects all other processes of its member. They
 /// see the new pin in their next handshake.
-fn pin_process<M: StateMachine>(
-    replica: &mut Replica<M>,
-    connections: &Connections,
-    hello: &Hello,
-) {
+fn pin_process(replica: &mut Replica, connections: &Connections, hello: &Hello) {
     replica.on_connected(hello);
     connections.rivals_of(hello).for_each(|rival| rival.superseded.cancel());
 }
 
 /// Decides on a peer's request. Unless it is only an inquiry, granting it pins the peer.
-fn grant<M: StateMachine>(
-    replica: &mut Replica<M>,
+fn grant(
+    replica: &mut Replica,
     peers: &Peers,
     connection: &PeerConnection,
     request: Request,
@@ -150,8 +146,8 @@ fn grant<M: StateMachine>(
 
 /// Validates the handshake reply of `peer`. Returns the peer's hello if both sides accept the
 /// connection, and otherwise the reason for the rejection.
-fn on_reply<M: StateMachine>(
-    replica: &mut Replica<M>,
+fn on_reply(
+    replica: &mut Replica,
     peer: NodeId,
     shown: Option<Pin>,
     reply: HandshakeReply,
@@ -178,7 +174,7 @@ fn on_reply<M: StateMachine>(
     }
 }
 
-fn own_id<M: StateMachine>(replica: &Replica<M>) -> NodeId {
+fn own_id(replica: &Replica) -> NodeId {
     replica.identity().member_id
 }
 

@@ -30,8 +30,8 @@ use tenure_replica::identity::IdentityFault;
 use tenure_replica::invariants::{self, Summary};
 use tenure_replica::takeover::{self, Settlement};
 use tenure_replica::{
-    ApplyError, ChangeApplied, ChangeFailure, Failure, Halt, Job, LogDone, LogJob, Notice,
-    OptionNames, Replica, Reply, RequestId, StateMachine,
+    AnyOutput, ApplyError, ChangeApplied, ChangeFailure, Failure, Halt, Job, LogDone, LogJob,
+    Notice, OptionNames, Replica, Reply, RequestId,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -66,11 +66,11 @@ const LATE_WAKEUP_US: u64 = 50_000;
 const CATCH_UP_TIME: Duration = Duration::from_millis(2);
 
 /// The channels, workers and hooks that connect the event loop to the rest of the member.
-pub(crate) struct Context<M: StateMachine> {
+pub(crate) struct Context {
     pub(crate) inputs: mpsc::Receiver<Input>,
     pub(crate) own_inputs: mpsc::Sender<Input>,
-    pub(crate) callers: Callers<M>,
-    pub(crate) workers: Workers<M>,
+    pub(crate) callers: Callers,
+    pub(crate) workers: Workers,
     pub(crate) peers: Peers,
     pub(crate) member_list: watch::Sender<MemberList>,
     pub(crate) leadership: watch::Sender<Leadership>,
@@ -79,28 +79,28 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) applied: watch::Sender<Index>,
     pub(crate) notices: broadcast::Sender<Notice>,
     pub(crate) metrics: Metrics,
-    pub(crate) observer: Box<dyn Observer<M>>,
-    pub(crate) predecessor: Option<Box<dyn Predecessor<M>>>,
+    pub(crate) observer: Box<dyn Observer>,
+    pub(crate) predecessor: Option<Box<dyn Predecessor>>,
     pub(crate) option_names: &'static OptionNames,
     /// Whether the replica's invariants are checked after each batch. Set in simulations.
     pub(crate) check_invariants: bool,
 }
 
-struct EventLoop<M: StateMachine> {
-    replica: Replica<M>,
+struct EventLoop {
+    replica: Replica,
     /// The replica's summary at the last check of its invariants; `None` if they are not checked.
     checked: Option<Summary>,
-    context: Context<M>,
+    context: Context,
     clock: Clock,
     alarm: Alarm,
-    proposals: BTreeMap<RequestId, Proposer<M::Output>>,
-    reads: BTreeMap<RequestId, Box<dyn Query<M>>>,
+    proposals: BTreeMap<RequestId, Proposer>,
+    reads: BTreeMap<RequestId, Box<dyn Query>>,
     changes: BTreeMap<RequestId, oneshot::Sender<Result<ChangeApplied, ChangeFailure>>>,
     /// Pending queries of the local replica (`Request::Inspect`). They run after the current batch
     /// of inputs, or later if a worker thread is using the state machine.
-    inspections: Vec<Box<dyn Query<M>>>,
+    inspections: Vec<Box<dyn Query>>,
     /// Pending reads of the local state machine, which fail if it is stalled.
-    local_reads: Vec<Box<dyn Query<M>>>,
+    local_reads: Vec<Box<dyn Query>>,
     elections: Elections,
     /// The version of the membership that was last published to the transport.
     membership_version: Option<u64>,
@@ -115,18 +115,15 @@ struct EventLoop<M: StateMachine> {
 }
 
 /// The inputs, worker results and requests that the event loop handles in one turn.
-struct Batch<M: StateMachine> {
+struct Batch {
     inputs: Vec<Input>,
-    returned: Vec<Returned<M>>,
-    requests: Vec<Request<M>>,
+    returned: Vec<Returned>,
+    requests: Vec<Request>,
 }
 
 /// Runs the event loop until it receives `Input::Stop`, or returns the error that forces the member
 /// to stop. The replica's clock starts at zero when this function begins to run.
-pub(crate) async fn run<M: StateMachine>(
-    replica: Replica<M>,
-    context: Context<M>,
-) -> Result<(), Stop> {
+pub(crate) async fn run(replica: Replica, context: Context) -> Result<(), Stop> {
     let mut this = EventLoop {
         checked: context.check_invariants.then(|| invariants::summary(&replica)),
         replica,
@@ -182,9 +179,9 @@ pub(crate) async fn run<M: StateMachine>(
     }
 }
 
-impl<M: StateMachine> EventLoop<M> {
+impl EventLoop {
     /// Waits until input arrives or `deadline` passes, and moves the available inputs into `batch`.
-    async fn await_batch(&mut self, deadline: Time, batch: &mut Batch<M>) {
+    async fn await_batch(&mut self, deadline: Time, batch: &mut Batch) {
         let Context { inputs, callers, workers, predecessor, .. } = &mut self.context;
         let predecessor = poll_fn(|context| {
             predecessor.as_mut().map_or(Poll::Pending, |it| it.poll_input(context))
@@ -210,7 +207,7 @@ impl<M: StateMachine> EventLoop<M> {
         callers.take_queued(&mut batch.requests);
     }
 
-    fn on_request(&mut self, now: Time, request: Request<M>) {
+    fn on_request(&mut self, now: Time, request: Request) {
         match request {
             Request::Propose(write, proposer, waited) => {
                 if let Some(waited_us) = waited {
@@ -251,7 +248,7 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    fn on_returned(&mut self, now: Time, returned: Returned<M>) {
+    fn on_returned(&mut self, now: Time, returned: Returned) {
         match returned {
             Returned::Checkpoint(outcome) => {
                 self.backup.on_done(self.replica.node().id(), &outcome.done);
@@ -320,7 +317,7 @@ impl<M: StateMachine> EventLoop<M> {
     }
 
     fn run_inspections(&mut self) {
-        if self.replica.machine().is_some() {
+        if self.replica.any_machine().is_some() {
             for mut query in self.inspections.drain(..).chain(self.local_reads.drain(..)) {
                 query.run(Ok(&self.replica));
                 self.context.callers.batch.push(Response::Other(query));
@@ -333,7 +330,7 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    fn on_job(&mut self, job: Job<M>) {
+    fn on_job(&mut self, job: Job) {
         let Context { workers, peers, observer, metrics, predecessor, notices, .. } =
             &mut self.context;
         match job {
@@ -382,11 +379,7 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    fn response(
-        &mut self,
-        request: RequestId,
-        reply: Reply<M::Output>,
-    ) -> Option<Response<M::Output>> {
+    fn response(&mut self, request: RequestId, reply: Reply<AnyOutput>) -> Option<Response> {
         let Metrics { proposals_failed, reads_failed, .. } = &self.context.metrics;
         // That is also the response to closing a session.
         let is_end_of_session = matches!(reply, Reply::Write(Err(Failure::SessionExpired)));
@@ -469,8 +462,9 @@ impl<M: StateMachine> EventLoop<M> {
             (is_leader && node.log().term_at(applied) == Some(term)).then_some(term),
         );
         let level = self.replica.feature_level();
-        if metrics.feature_level.set(level.into()) != i64::from(level) && M::FEATURE_LEVEL > 1 {
-            tracing::info!(cluster = level, own = M::FEATURE_LEVEL, "feature level");
+        let own = self.replica.machine_type().feature_level;
+        if metrics.feature_level.set(level.into()) != i64::from(level) && own > 1 {
+            tracing::info!(cluster = level, own, "feature level");
         }
         if let Some(delay_us) =
             self.replica.take_timer_delay_us().filter(|&delay_us| delay_us >= LATE_TIMER_US)

@@ -11,8 +11,8 @@ use std::task::Poll;
 use bytes::Bytes;
 use tenure_raft::{NodeId, TransferError};
 use tenure_replica::{
-    BackupProgress, ChangeApplied, ChangeFailure, EncodedWrite, Failure, Impediment, MemberChange,
-    Replica, StateMachine,
+    AnyCommand, AnyOutput, BackupProgress, ChangeApplied, ChangeFailure, EncodedWrite, Failure,
+    Impediment, MemberChange, Replica,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -28,22 +28,22 @@ const MAX_BATCHES: usize = 8;
 
 /// A request from a `Member` handle to the event loop. Requests have a lower priority than inputs
 /// from peers and disks.
-pub(crate) enum Request<M: StateMachine> {
+pub(crate) enum Request {
     /// A proposal, and the microseconds for which it has waited if it has passed admission control.
-    Propose(EncodedWrite, Proposer<M::Output>, Option<u32>),
+    Propose(EncodedWrite, Proposer, Option<u32>),
     /// A linearizable read. The query runs after a ReadIndex round.
-    Read(Box<dyn Query<M>>),
+    Read(Box<dyn Query>),
     /// A command that postpones timers of the state machine, such as a lease renewal, without
     /// waiting for a disk write. The `Query` responds to the caller once the command is guaranteed
     /// to take effect: see `Replica::extend_timers`.
-    ExtendTimers(M::Command, Box<dyn Query<M>>),
+    ExtendTimers(AnyCommand, Box<dyn Query>),
     /// A query of the local replica, without a ReadIndex round. The query runs after the event
     /// loop's current batch of inputs.
-    Inspect(Box<dyn Query<M>>),
+    Inspect(Box<dyn Query>),
     /// The same, but the query fails instead of waiting for a stalled state machine.
-    ReadLocal(Box<dyn Query<M>>),
+    ReadLocal(Box<dyn Query>),
     /// A query that runs at once, even if a worker has the state machine.
-    Status(Box<dyn Query<M>>),
+    Status(Box<dyn Query>),
     Chunk(Box<ChunkRequest>),
     Entries(Box<EntriesRequest>),
     Archived(BackupProgress),
@@ -60,16 +60,16 @@ pub(crate) struct ChangeRequest {
 }
 
 /// The caller that waits for a proposal.
-pub(crate) struct Proposer<O> {
-    pub(crate) reply: oneshot::Sender<Result<O, ProposeError>>,
+pub(crate) struct Proposer {
+    pub(crate) reply: oneshot::Sender<Result<AnyOutput, ProposeError>>,
     pub(crate) guard: Option<Box<dyn Send>>,
 }
 
 /// A response that is ready to be delivered.
-pub(crate) enum Response<O> {
+pub(crate) enum Response {
     /// The outcome of a proposal. This most frequent kind of response has its own variant, to avoid
     /// an allocation.
-    Proposal(Proposer<O>, Result<O, ProposeError>),
+    Proposal(Proposer, Result<AnyOutput, ProposeError>),
     Other(Box<dyn Deliver>),
 }
 
@@ -85,8 +85,8 @@ impl<T: Send> Deliver for (oneshot::Sender<T>, T) {
 }
 
 /// A function that the event loop runs on the replica, together with the channel for its result.
-pub(crate) trait Query<M: StateMachine>: Deliver {
-    fn run(&mut self, replica: Result<&Replica<M>, Failure>);
+pub(crate) trait Query: Deliver {
+    fn run(&mut self, replica: Result<&Replica, Failure>);
 }
 
 /// The only implementation of [`Query`]: a closure, its result, and the reply channel.
@@ -108,24 +108,24 @@ impl<F: Send, T: Send> Deliver for Closure<F, T> {
     }
 }
 
-impl<M: StateMachine, F: FnOnce(&Replica<M>) -> T + Send, T: Send> Query<M> for Closure<F, T> {
-    fn run(&mut self, replica: Result<&Replica<M>, Failure>) {
+impl<F: FnOnce(&Replica) -> T + Send, T: Send> Query for Closure<F, T> {
+    fn run(&mut self, replica: Result<&Replica, Failure>) {
         self.result = replica.map(self.function.take().expect("a query runs once"));
     }
 }
 
 /// The event loop's ends of the request and response channels, and the responses of the current
 /// batch.
-pub(crate) struct Callers<M: StateMachine> {
-    pub(super) requests: mpsc::Receiver<Vec<Request<M>>>,
-    responses: mpsc::UnboundedSender<Vec<Response<M::Output>>>,
-    pub(super) batch: Vec<Response<M::Output>>,
+pub(crate) struct Callers {
+    pub(super) requests: mpsc::Receiver<Vec<Request>>,
+    responses: mpsc::UnboundedSender<Vec<Response>>,
+    pub(super) batch: Vec<Response>,
 }
 
-impl<M: StateMachine> Callers<M> {
+impl Callers {
     /// Spawns the tasks that collect requests and distribute responses, on the current runtime.
     /// Returns the sender for requests, and the event loop's ends of the channels.
-    pub(crate) fn start(tasks: &mut JoinSet<()>) -> (mpsc::Sender<Request<M>>, Callers<M>) {
+    pub(crate) fn start(tasks: &mut JoinSet<()>) -> (mpsc::Sender<Request>, Callers) {
         let (sender, single) = mpsc::channel(MAX_WAITING);
         let (batches, requests) = mpsc::channel(MAX_BATCHES);
         let (responses, ready) = mpsc::unbounded_channel();
@@ -137,7 +137,7 @@ impl<M: StateMachine> Callers<M> {
     }
 
     /// Adds queued batches to `requests`, so that they share one round of replication.
-    pub(super) fn take_queued(&mut self, requests: &mut Vec<Request<M>>) {
+    pub(super) fn take_queued(&mut self, requests: &mut Vec<Request>) {
         while requests.len() < MAX_BATCH
             && let Ok(batch) = self.requests.try_recv()
         {
@@ -192,7 +192,7 @@ async fn requeue() {
 }
 
 /// Delivers each response to its caller, until the event loop has ended.
-async fn distribute<O>(mut ready: mpsc::UnboundedReceiver<Vec<Response<O>>>) {
+async fn distribute(mut ready: mpsc::UnboundedReceiver<Vec<Response>>) {
     while let Some(batch) = ready.recv().await {
         for response in batch {
             match response {

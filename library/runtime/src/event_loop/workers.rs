@@ -15,7 +15,6 @@ use tenure_net::ReasonThrottle;
 use tenure_replica::{
     ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, CheckpointOutcome, CheckpointWorker,
     CopyDone, Garbage, Identity, IdentityError, LogDone, LogJob, LogWorker, MemberRecord,
-    StateMachine,
 };
 use tenure_wal::WalError;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -61,19 +60,19 @@ pub(crate) struct Ended {
 
 /// The result of a worker thread's checkpoint job or apply job. If the state machine was moved to
 /// the worker for the job, the result carries it back to the event loop.
-pub(crate) enum Returned<M: StateMachine> {
-    Checkpoint(CheckpointOutcome<M>),
-    Apply(ApplyDone<M>),
+pub(crate) enum Returned {
+    Checkpoint(CheckpointOutcome),
+    Apply(ApplyDone),
 }
 
 /// The event loop's handles to its worker threads.
-pub(crate) struct Workers<M: StateMachine> {
+pub(crate) struct Workers {
     /// The results of checkpoint and apply jobs. The channel holds at most one result for each job
     /// in flight.
-    pub(crate) returned: UnboundedReceiver<Returned<M>>,
+    pub(crate) returned: UnboundedReceiver<Returned>,
     pub(crate) log: Worker<LogJob>,
-    pub(crate) checkpoints: Worker<CheckpointJob<M>>,
-    pub(crate) apply: Worker<ApplyJob<M>>,
+    pub(crate) checkpoints: Worker<CheckpointJob>,
+    pub(crate) apply: Worker<ApplyJob>,
     pub(crate) record: Worker<RecordJob>,
     pub(crate) scheduling: Worker<Instant>,
     pub(crate) garbage: Dropper,
@@ -118,7 +117,7 @@ impl Threads {
     }
 }
 
-impl<M: StateMachine> Workers<M> {
+impl Workers {
     pub(crate) fn start(
         log: LogWorker<AnyDisk>,
         checkpoints: CheckpointWorker<AnyDisk>,
@@ -261,10 +260,10 @@ impl LogThread {
     }
 }
 
-async fn run_checkpoints<M: StateMachine>(
+async fn run_checkpoints(
     mut worker: CheckpointWorker<AnyDisk>,
-    mut queue: UnboundedReceiver<CheckpointJob<M>>,
-    returns: UnboundedSender<Returned<M>>,
+    mut queue: UnboundedReceiver<CheckpointJob>,
+    returns: UnboundedSender<Returned>,
     host: Host,
     metrics: Metrics,
 ) -> Result<(), String> {
@@ -383,9 +382,9 @@ fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
 
 /// Runs the thread that applies the commands which would block the event loop: slow commands, and
 /// commands that read from disk.
-async fn run_apply<M: StateMachine>(
-    mut queue: UnboundedReceiver<ApplyJob<M>>,
-    returns: UnboundedSender<Returned<M>>,
+async fn run_apply(
+    mut queue: UnboundedReceiver<ApplyJob>,
+    returns: UnboundedSender<Returned>,
     host: Host,
     metrics: Metrics,
 ) -> Result<(), String> {

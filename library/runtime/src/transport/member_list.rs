@@ -10,7 +10,7 @@ use tenure_net::tls::Tls;
 use tenure_net::{ReasonThrottle, Url};
 use tenure_peer::{Lane, MemberAddress, Members};
 use tenure_raft::NodeId;
-use tenure_replica::{MemberInfo, Replica, StateMachine};
+use tenure_replica::{MemberInfo, Replica};
 use tokio::sync::{Mutex, mpsc, watch};
 
 use super::mesh::Mesh;
@@ -41,7 +41,7 @@ pub(crate) struct MemberList {
 impl MemberList {
     /// Builds the list from the replica's configurations. Until its log contains a configuration, a
     /// joining member uses the list that it received when it joined.
-    pub(crate) fn from_replica<M: StateMachine>(replica: &Replica<M>) -> MemberList {
+    pub(crate) fn from_replica(replica: &Replica) -> MemberList {
         let record = replica.record();
         let applied = replica.applied_configuration();
         let mut members = BTreeMap::new();

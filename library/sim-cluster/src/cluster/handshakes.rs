@@ -7,7 +7,6 @@
 use tenure_replica::identity::{Hello, Mismatch, Verdict};
 
 use super::{Cluster, Workload};
-use crate::hosted::AnyReplica;
 
 impl<W: Workload> Cluster<W> {
     /// Connects one machine to another, unless their processes are connected already or cannot

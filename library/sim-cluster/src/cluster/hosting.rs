@@ -8,7 +8,7 @@ use super::event::{Event, Input};
 use super::member::machine_of;
 use super::process::Process;
 use super::{Cluster, Workload};
-use crate::hosted::{AnyReplica, AnyReply, Task};
+use crate::hosted::{AnyReply, Task};
 use crate::observation::Observation;
 
 impl<W: Workload> Cluster<W> {
@@ -148,7 +148,7 @@ impl<W: Workload> Cluster<W> {
     }
 
     /// The process of `member`. Panics if the member is down.
-    pub fn process(&mut self, member: usize) -> &mut Process<W::Replica, W::FrontEnd> {
+    pub fn process(&mut self, member: usize) -> &mut Process<W::FrontEnd> {
         self.members[member].process.as_mut().expect("the member is running")
     }
 
@@ -203,7 +203,7 @@ impl<W: Workload> Cluster<W> {
         emit!(self, settled);
     }
 
-    fn next_deadline(process: &Process<W::Replica, W::FrontEnd>) -> Time {
+    fn next_deadline(process: &Process<W::FrontEnd>) -> Time {
         process.replica.next_deadline().min(W::next_deadline(&process.front_end))
     }
 

@@ -6,7 +6,6 @@ use tenure_raft::RoleKind;
 use super::event::Event;
 use super::member::{ArmedCrash, Member};
 use super::{Cluster, Workload};
-use crate::hosted::AnyReplica;
 use crate::observation::{Fault, MemberError, Observation};
 
 impl<W: Workload> Cluster<W> {

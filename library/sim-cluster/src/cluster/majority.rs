@@ -5,7 +5,6 @@ use tenure_random::CERTAIN_PPM;
 
 use super::process::Process;
 use super::{Cluster, Workload};
-use crate::hosted::AnyReplica;
 use crate::quorum::{can_decide, is_quorum};
 
 impl<W: Workload> Cluster<W> {
@@ -19,7 +18,7 @@ impl<W: Workload> Cluster<W> {
         for member in &self.members {
             let knows_members = !member.in_force().voters.is_empty();
             // A change that a leader has just begun may be in flight, whatever is on its own disk.
-            let leads = |it: &Process<W::Replica, _>| it.replica.node().role() == RoleKind::Leader;
+            let leads = |it: &Process<_>| it.replica.node().role() == RoleKind::Leader;
             let may_spread = self.history.holds_committed(member.id)
                 || member.process.as_deref().is_some_and(leads);
             if !member.is_lost && knows_members && may_spread {

@@ -10,7 +10,6 @@ use crate::cluster::Workload;
 use crate::cluster::event::Event;
 use crate::cluster::process::{Launch, Process};
 use crate::disks::Disks;
-use crate::hosted::AnyReplica;
 use crate::observation::{MemberError, MemberView};
 use crate::plan::{ClusterPlan, Slowdown};
 
@@ -36,7 +35,7 @@ pub struct Member<W: Workload> {
     /// The machine's monotonic clock.
     pub clock: Clock,
     /// The running process; `None` while the member is down.
-    pub process: Option<Box<Process<W::Replica, W::FrontEnd>>>,
+    pub process: Option<Box<Process<W::FrontEnd>>>,
     /// A counter that increases at every start and crash. Events that carry an earlier value are
     /// dropped.
     pub(super) generation: u64,
@@ -87,7 +86,7 @@ pub(super) enum ArmedCrash {
 }
 
 /// Cloning a machine copies the content of its disks, so that the clone is independent.
-impl<W: Workload<Replica: Clone, FrontEnd: Clone, Event: Clone>> Clone for Member<W> {
+impl<W: Workload<FrontEnd: Clone, Event: Clone>> Clone for Member<W> {
     fn clone(&self) -> Self {
         let disks = self.disks.fork();
         Member {
@@ -184,7 +183,7 @@ impl<W: Workload> Member<W> {
     }
 
     /// A read-only view of the member; `None` if it is down.
-    pub fn view(&self, now_us: u64) -> Option<MemberView<'_, W::Replica>> {
+    pub fn view(&self, now_us: u64) -> Option<MemberView<'_>> {
         self.process.as_ref().map(|process| process.view(self.clock.time_at(now_us)))
     }
 

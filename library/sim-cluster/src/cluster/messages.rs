@@ -6,7 +6,6 @@ use tenure_replica::PeerMessage;
 use super::event::{Event, Input};
 use super::member::machine_of;
 use super::{Cluster, Workload};
-use crate::hosted::AnyReplica;
 use crate::network::{Delivery, Departure, LaneId, Relay};
 use crate::observation::{Observation, Sending};
 

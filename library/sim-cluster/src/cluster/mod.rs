@@ -44,7 +44,7 @@ pub use self::member::{Member, machine_of, peer_urls};
 pub use self::process::{Launch, Process, Workers};
 use crate::clock::Clock;
 use crate::history::History;
-use crate::hosted::{AnyReplica, AnyReply};
+use crate::hosted::{AnyReply, Hosted};
 use crate::nemesis::{FaultKind, Nemesis};
 use crate::network::Network;
 use crate::observation::Observation;
@@ -56,8 +56,6 @@ use crate::queue::Queue;
 /// machine.
 #[allow(unused_variables, reason = "the names document the parameters")]
 pub trait Workload: Sized {
-    /// The members' replicas: `Hosted<M>`, or `dyn AnyReplica` if their state machines differ.
-    type Replica: AnyReplica + ?Sized;
     /// The state that the workload keeps in each member's process, such as pending client requests.
     /// It is lost in a crash.
     type FrontEnd;
@@ -76,7 +74,7 @@ pub trait Workload: Sized {
         &mut self,
         launch: Launch,
         random: &mut Random,
-    ) -> Result<Process<Self::Replica, Self::FrontEnd>, RecoveryError>;
+    ) -> Result<Process<Self::FrontEnd>, RecoveryError>;
 
     /// Handles a scheduled event that is due.
     fn on_event(cluster: &mut Cluster<Self>, event: Self::Event);
@@ -95,7 +93,7 @@ pub trait Workload: Sized {
         &mut self,
         at_us: u64,
         history: &History,
-        observation: &Observation<'a, Self::Replica, Self::Activity<'a>>,
+        observation: &Observation<'a, Self::Activity<'a>>,
     );
 
     /// Whether a check has failed. The members then do no more work.
@@ -146,7 +144,7 @@ pub trait Workload: Sized {
 
     /// The size in bytes of the snapshot that `replica` is installing, which determines how long
     /// the installation takes.
-    fn installed_bytes(replica: &Self::Replica) -> u64 {
+    fn installed_bytes(replica: &Hosted) -> u64 {
         0
     }
 
@@ -212,7 +210,7 @@ struct Operators {
     proposed: BTreeSet<(NodeId, usize)>,
 }
 
-impl<W: Workload<Replica: Clone, FrontEnd: Clone, Event: Clone> + Clone> Clone for Cluster<W> {
+impl<W: Workload<FrontEnd: Clone, Event: Clone> + Clone> Clone for Cluster<W> {
     fn clone(&self) -> Self {
         Cluster {
             workload: self.workload.clone(),

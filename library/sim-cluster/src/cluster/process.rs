@@ -10,12 +10,12 @@ use tenure_disk::MemoryDisk;
 use tenure_raft::{Configuration, EntryId, Event, HardState, Index, NodeId, Term, Time};
 use tenure_replica::record::from_record;
 use tenure_replica::{
-    CheckpointWorker, LogJob, LogWorker, MemberChange, RecoveryError, RequestId, Start, Started,
-    StartedJob, StateMachine,
+    AnyMachine, CheckpointWorker, LogJob, LogWorker, MemberChange, RecoveryError, RequestId, Start,
+    Started, StartedJob,
 };
 
 use crate::disks::Disks;
-use crate::hosted::{AnyReplica, Hosted};
+use crate::hosted::Hosted;
 use crate::observation::{MemberView, RecoveredLog};
 
 /// The maximum number of attempts to read back a recovered log. It exceeds the number of read
@@ -46,10 +46,7 @@ impl Launch {
     /// # Errors
     ///
     /// Fails if a disk operation fails, or the log or the checkpoint cannot be used.
-    pub fn recover<M: StateMachine>(
-        self,
-        machine: M,
-    ) -> Result<(Box<Hosted<M>>, Workers), RecoveryError> {
+    pub fn recover(self, machine: AnyMachine) -> Result<(Hosted, Workers), RecoveryError> {
         let Launch { start, disks, now } = self;
         let Started { replica, log, checkpoints, torn_tail, .. } =
             tenure_replica::start(start, machine, disks.log, disks.checkpoints, now)?;
@@ -61,7 +58,7 @@ impl Launch {
             checkpoints,
             had_torn_tail: torn_tail.is_some(),
         };
-        Ok((Box::new(Hosted::new(replica)), workers))
+        Ok((Hosted::new(replica), workers))
     }
 }
 
@@ -112,9 +109,9 @@ impl Workers {
 }
 
 /// The volatile state of a running member: its replica, its workers and its pending requests.
-pub struct Process<R: ?Sized, F> {
+pub struct Process<F> {
     /// The member's replica. Call [`Cluster::wake`](crate::Cluster::wake) after giving it input.
-    pub replica: Box<R>,
+    pub replica: Hosted,
     pub(super) workers: Workers,
     /// The workload's state in this process, such as its pending requests.
     pub front_end: F,
@@ -135,9 +132,9 @@ pub struct Process<R: ?Sized, F> {
     pub(super) is_transferring: bool,
 }
 
-impl<R: AnyReplica + ?Sized, F> Process<R, F> {
+impl<F> Process<F> {
     /// Creates a process from the result of [`Launch::recover`].
-    pub fn new(replica: Box<R>, workers: Workers, front_end: F) -> Self {
+    pub fn new(replica: Hosted, workers: Workers, front_end: F) -> Self {
         Process {
             in_force: replica.node().configuration().clone(),
             replica,
@@ -154,7 +151,6 @@ impl<R: AnyReplica + ?Sized, F> Process<R, F> {
     /// Returns a copy of the process that uses `disks`, which must be copies of its own disks.
     pub(super) fn fork_onto(&self, disks: &Disks) -> Self
     where
-        R: Clone,
         F: Clone,
     {
         Process {
@@ -184,7 +180,7 @@ impl<R: AnyReplica + ?Sized, F> Process<R, F> {
     }
 
     /// Returns a read-only view of the member, whose own clock reads `clock`.
-    pub(super) fn view(&self, clock: Time) -> MemberView<'_, R> {
+    pub(super) fn view(&self, clock: Time) -> MemberView<'_> {
         let Process { replica, in_force, heard_leader, is_transferring, .. } = self;
         MemberView {
             replica,

@@ -8,7 +8,7 @@ use tenure_wal::WalError;
 use super::event::{Event, Input};
 use super::member::ArmedCrash;
 use super::{Cluster, Workload};
-use crate::hosted::{AnyReplica, CheckpointTask};
+use crate::hosted::{CheckpointTask, Hosted};
 use crate::observation::{MemberError, Observation};
 use crate::plan::DiskPlan;
 
@@ -200,7 +200,7 @@ impl<W: Workload> Cluster<W> {
                     .on_disk_failed(member, &MemberError::Data(RecoveryError::Checkpoint(error)));
             }
         };
-        let replica = &*process.replica;
+        let replica = &process.replica;
         let done = replica.checkpoint_done().expect("the job has begun");
         emit!(self, Observation::CheckpointJobDone { member: it.id, done, replica, is_misread });
         match done {
@@ -250,7 +250,7 @@ fn sync_us(disks: &DiskPlan, random: &mut Random) -> u64 {
 }
 
 /// The number of checkpoint bytes that a job has encoded and written, read, or decoded.
-fn handled_bytes<W: Workload>(done: &CheckpointDone, replica: &W::Replica) -> u64 {
+fn handled_bytes<W: Workload>(done: &CheckpointDone, replica: &Hosted) -> u64 {
     match done {
         CheckpointDone::Taken { written_bytes, .. } => *written_bytes,
         CheckpointDone::Loaded { chunk, .. } => chunk.data.len() as u64,

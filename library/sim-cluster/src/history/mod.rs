@@ -15,7 +15,6 @@ use tenure_raft::{
 };
 use tenure_replica::{LogJob, PeerMessage};
 
-use crate::hosted::AnyReplica;
 use crate::observation::Observation;
 
 pub use committed::Committed;
@@ -84,10 +83,7 @@ impl History {
     }
 
     /// Adds an observation to the history.
-    pub(crate) fn record<R: AnyReplica + ?Sized, A>(
-        &mut self,
-        observation: &Observation<'_, R, A>,
-    ) {
+    pub(crate) fn record<A>(&mut self, observation: &Observation<'_, A>) {
         match observation {
             Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
                 if let Message::AppendEntries { slice, .. } = &envelope.message {

@@ -3,13 +3,12 @@
 
 use std::fmt;
 
-use tenure_replica::{CheckpointJob, LogJob, StateMachine};
+use tenure_replica::{CheckpointJob, LogJob};
 
 use super::{Fault, Observation, Sending, ShownMessage};
-use crate::hosted::Hosted;
 use crate::plan::Disturbance;
 
-impl<M: StateMachine, A: fmt::Display> fmt::Display for Observation<'_, Hosted<M>, A> {
+impl<A: fmt::Display> fmt::Display for Observation<'_, A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Observation::Sent { member, to, message, sending } => {
@@ -78,10 +77,7 @@ impl<M: StateMachine, A: fmt::Display> fmt::Display for Observation<'_, Hosted<M
     }
 }
 
-fn fmt_job<M: StateMachine, A>(
-    observation: &Observation<'_, Hosted<M>, A>,
-    f: &mut fmt::Formatter<'_>,
-) -> fmt::Result {
+fn fmt_job<A>(observation: &Observation<'_, A>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match *observation {
         Observation::LogJobBegun { member, job, takes_us } => {
             write!(f, "{member} log begins {}, for {takes_us} us", ShownLogJob(job))
@@ -103,10 +99,7 @@ fn fmt_job<M: StateMachine, A>(
     }
 }
 
-fn fmt_process<M: StateMachine, A>(
-    observation: &Observation<'_, Hosted<M>, A>,
-    f: &mut fmt::Formatter<'_>,
-) -> fmt::Result {
+fn fmt_process<A>(observation: &Observation<'_, A>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match *observation {
         Observation::Started { member, recovered, .. } => {
             let checkpoint = member.node().log().snapshot().last_included;
@@ -132,10 +125,7 @@ fn fmt_process<M: StateMachine, A>(
     }
 }
 
-fn fmt_operator<M: StateMachine, A>(
-    observation: &Observation<'_, Hosted<M>, A>,
-    f: &mut fmt::Formatter<'_>,
-) -> fmt::Result {
+fn fmt_operator<A>(observation: &Observation<'_, A>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let how = |force: bool| if force { " by force" } else { "" };
     match *observation {
         Observation::ChangeAsked { member, change, force, .. } => {
@@ -212,9 +202,9 @@ impl fmt::Display for ShownLogJob<'_> {
     }
 }
 
-struct ShownCheckpointJob<'a, M>(&'a CheckpointJob<M>);
+struct ShownCheckpointJob<'a>(&'a CheckpointJob);
 
-impl<M> fmt::Display for ShownCheckpointJob<'_, M> {
+impl fmt::Display for ShownCheckpointJob<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             CheckpointJob::Take { snapshot, .. } => write!(f, "take {}", snapshot.last_included),

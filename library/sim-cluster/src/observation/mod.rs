@@ -17,7 +17,7 @@ use tenure_replica::{
     PeerMessage, RequestId,
 };
 
-use crate::hosted::CheckpointTask;
+use crate::hosted::{CheckpointTask, Hosted};
 use crate::plan::{Disturbance, Slowdown};
 
 pub use message::{ShownMessage, kind_of};
@@ -38,7 +38,7 @@ pub enum Sending {
 ///
 /// Machines are numbered from 0. A machine whose disks are wiped gets a new member id.
 /// `R` is the type of the replicas, and `A` the type of the workload's own events.
-pub enum Observation<'a, R: ?Sized, A> {
+pub enum Observation<'a, A> {
     /// An event of the workload, such as a client's request.
     Workload(A),
 
@@ -46,7 +46,7 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// A member sends a message.
     Sent {
         /// The sender.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The receiver.
         to: NodeId,
         /// The message.
@@ -90,7 +90,7 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// A message reaches a member.
     Arrived {
         /// The receiver, before it handles the message.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The sender.
         from: NodeId,
         /// The message.
@@ -102,7 +102,7 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// A member has handled the message that has just arrived.
     Handled {
         /// The receiver, after it has handled the message.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
     },
     /// A member learns that a connection broke.
     Disconnected {
@@ -117,14 +117,14 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// commit index.
     Raft {
         /// The reporting member. Its state may have changed since the event.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The reported event.
         event: &'a Event,
     },
     /// A member has handled all its input, and has emitted all resulting jobs.
     Settled {
         /// The member, after it has handled its input.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The jobs that are queued for the member's log worker.
         log_jobs: &'a VecDeque<LogJob>,
         /// Whether any of the member's workers has a running or queued job.
@@ -159,7 +159,7 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// A member's checkpoint worker begins a job.
     CheckpointJobBegun {
         /// The member whose worker begins the job.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The kind of the job. The job itself is still at the front of the member's queue of
         /// checkpoint jobs.
         job: CheckpointTask<'a>,
@@ -175,7 +175,7 @@ pub enum Observation<'a, R: ?Sized, A> {
         /// The result of the job.
         done: &'a CheckpointDone,
         /// The member's replica, which holds the state that the job has loaded, if any.
-        replica: &'a R,
+        replica: &'a Hosted,
         /// Whether a bit was flipped in the data that the job has read.
         is_misread: bool,
     },
@@ -184,7 +184,7 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// A member starts.
     Started {
         /// The member, just after its recovery.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The recovered content of the member's log.
         recovered: &'a RecoveredLog,
         /// The names of files that the next power loss could still destroy.
@@ -254,7 +254,7 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// A non-member sends a forged message to a member.
     UnknownPeerSpoke {
         /// The receiver, before it handles the message.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The member id that the unknown peer claims to have.
         from: NodeId,
         /// The message.
@@ -265,14 +265,14 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// A member has been given a non-member's forged message that it should ignore.
     UnknownPeerIgnored {
         /// The receiver, after it has handled the message.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
     },
 
     // ---- Operators
     /// An operator requests a membership change from a member.
     ChangeAsked {
         /// The member that receives the request.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The id that the member has assigned to the request.
         request: RequestId,
         /// The requested change.
@@ -283,7 +283,7 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// A member responds to a request for a membership change.
     ChangeCompleted {
         /// The responding member.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The id that the member has assigned to the request.
         request: RequestId,
         /// The requested change.
@@ -305,7 +305,7 @@ pub enum Observation<'a, R: ?Sized, A> {
     /// A leader has started a transfer by itself, as an operator might.
     AutomaticTransfer {
         /// The leader.
-        member: MemberView<'a, R>,
+        member: MemberView<'a>,
         /// The target of the transfer, and its reason.
         transfer: AutomaticTransfer,
     },

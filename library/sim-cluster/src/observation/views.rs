@@ -6,12 +6,13 @@ use std::io;
 use tenure_raft::{Configuration, Entry, EntryId, HardState, Node, NodeId, Time};
 use tenure_replica::{IdentityError, RecoveryError};
 
-use crate::hosted::AnyReplica;
+use crate::hosted::Hosted;
 
 /// A read-only view of a running member.
-pub struct MemberView<'a, R: ?Sized> {
+#[derive(Clone, Copy)]
+pub struct MemberView<'a> {
     /// The member's replica.
-    pub replica: &'a R,
+    pub replica: &'a Hosted,
     /// The configuration that the member uses, according to the events that it has reported.
     pub in_force: &'a Configuration,
     /// The current time on the member's own clock.
@@ -24,15 +25,7 @@ pub struct MemberView<'a, R: ?Sized> {
     pub is_transferring: bool,
 }
 
-impl<R: ?Sized> Clone for MemberView<'_, R> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<R: ?Sized> Copy for MemberView<'_, R> {}
-
-impl<'a, R: AnyReplica + ?Sized> MemberView<'a, R> {
+impl<'a> MemberView<'a> {
     /// The member's Raft core.
     pub fn node(&self) -> &'a Node {
         self.replica.node()
@@ -44,7 +37,7 @@ impl<'a, R: AnyReplica + ?Sized> MemberView<'a, R> {
     }
 }
 
-impl<R: AnyReplica + ?Sized> fmt::Debug for MemberView<'_, R> {
+impl fmt::Debug for MemberView<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.id())
     }

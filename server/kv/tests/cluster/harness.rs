@@ -9,15 +9,13 @@ use tenure_disk::Disk;
 use tenure_kv::{Kv, KvReplica, Proposal, Replica, Written};
 use tenure_raft::{Index, NodeId, RoleKind, Time};
 use tenure_replica::{
-    MemberChange, MemberInfo, MemberRecord, Options, PeerMessage, RecoveryError, RequestId, Start,
-    State, recover,
+    AnyOutput, MemberChange, MemberInfo, MemberRecord, Options, PeerMessage, RecoveryError,
+    RequestId, Start, State, recover,
 };
 pub(crate) use tenure_sim_cluster::Disks;
 use tenure_sim_cluster::history::History;
 use tenure_sim_cluster::observation::{MemberError, Observation};
-use tenure_sim_cluster::{
-    AnyReply, ClusterPlan, Hosted, Launch, Process, Random, Workload, peer_urls,
-};
+use tenure_sim_cluster::{AnyReply, ClusterPlan, Launch, Process, Random, Workload, peer_urls};
 use tenure_store::{Command, DeleteRangeRequest, PutRequest, RangeRequest};
 
 const MACHINES: usize = 7;
@@ -50,7 +48,6 @@ struct Script {
 }
 
 impl Workload for Script {
-    type Replica = Hosted<Kv>;
     type FrontEnd = Replies;
     type Event = Infallible;
     type Activity<'a> = Infallible;
@@ -61,9 +58,9 @@ impl Workload for Script {
         &mut self,
         mut launch: Launch,
         _: &mut Random,
-    ) -> Result<Process<Hosted<Kv>, Replies>, RecoveryError> {
+    ) -> Result<Process<Replies>, RecoveryError> {
         launch.start.options = self.options.clone();
-        let (replica, workers) = launch.recover(self.machine.clone())?;
+        let (replica, workers) = launch.recover(self.machine.clone().into())?;
         Ok(Process::new(replica, workers, Replies::new()))
     }
 
@@ -77,11 +74,11 @@ impl Workload for Script {
         _: Index,
     ) {
         let replies = &mut simulation.process(member).front_end;
-        let earlier = replies.insert(request, Hosted::<Kv>::downcast_reply(reply));
+        let earlier = replies.insert(request, reply.map(AnyOutput::downcast::<Kv>));
         assert!(earlier.is_none(), "a request has one response");
     }
 
-    fn observe(&mut self, _: u64, _: &History, seen: &Observation<'_, Hosted<Kv>, Infallible>) {
+    fn observe(&mut self, _: u64, _: &History, seen: &Observation<'_, Infallible>) {
         match seen {
             Observation::Settled { member, .. } => tenure_raft::invariants::check(member.node()),
             // The test runner shows this output only if the test fails.
@@ -193,7 +190,7 @@ impl Cluster {
         self.running().into_iter().map(|number| self.replica(number))
     }
 
-    fn process(&self, number: u64) -> &Process<Hosted<Kv>, Replies> {
+    fn process(&self, number: u64) -> &Process<Replies> {
         self.simulation.members[number as usize - 1].process.as_ref().expect("the member runs")
     }
 
@@ -320,7 +317,7 @@ impl Cluster {
 
     pub(crate) fn write(&mut self, at: u64, command: &Command) -> RequestId {
         let now = self.now();
-        self.replica_mut(at).propose(now, &Proposal(command.clone()))
+        self.replica_mut(at).propose::<Kv>(now, &Proposal(command.clone()))
     }
 
     pub(crate) fn change_members(

@@ -3,8 +3,8 @@
 use tenure_kv::{Kv, Proposal, Written};
 use tenure_raft::{AppendReply, Configuration, Envelope, Learner, Message, RoleKind};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, FeatureLevel, MemberChange, MemberInfo, Options, PeerMessage,
-    StateMachine,
+    AnyCommand, ChangeFailure, ChangeRefusal, FeatureLevel, MemberChange, MemberInfo, Options,
+    PeerMessage, StateMachine,
 };
 use tenure_store::Command;
 
@@ -286,7 +286,8 @@ fn a_leader_that_is_cut_off_does_not_extend_timers() {
     cluster.cut_off(leader);
     let now = cluster.now();
     let command = Proposal(Command::compact(1));
-    let request = cluster.replica_mut(leader).extend_timers(now, &command);
+    let request =
+        cluster.replica_mut(leader).extend_timers(now, &AnyCommand::new::<Kv>(command.clone()));
     assert!(matches!(cluster.await_reply(leader, request), Reply::Read(Err(_))));
 }
 
@@ -297,7 +298,8 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
     let extend = |cluster: &mut Cluster| {
         let now = cluster.now();
         let command = Proposal(Command::compact(1));
-        let request = cluster.replica_mut(stale).extend_timers(now, &command);
+        let request =
+            cluster.replica_mut(stale).extend_timers(now, &AnyCommand::new::<Kv>(command.clone()));
         matches!(cluster.await_reply(stale, request), Reply::Read(Ok(())))
     };
     assert!(extend(&mut cluster));

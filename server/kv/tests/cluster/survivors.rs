@@ -162,7 +162,7 @@ fn restore_fails_if_the_state_does_not_fit_on_disk() {
     let mut store = Store::new();
     store.apply_nothing(1);
     let checkpoint =
-        FirstCheckpoint::import(disk, Kv::new(store), Term(0), 0).expect("it is empty");
+        FirstCheckpoint::import(disk, Kv::new(store).into(), Term(0), 0).expect("it is empty");
     let result = checkpoint.write(Configuration::from_voters([id(1)]));
     assert!(matches!(result, Err(RecoveryError::DiskFull { .. })), "{result:?}");
 }

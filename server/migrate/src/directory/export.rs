@@ -79,7 +79,7 @@ pub fn export(
         .log_dir(wal_dir.map(Path::to_owned))
         .option_names(names);
     let Stopped { identity, state, configuration, follows_predecessor, .. } =
-        read_stopped(&options, Kv::default())?;
+        read_stopped(&options, Kv::default().into())?;
     if follows_predecessor {
         // The exported term would depose the leader of the remaining etcd members.
         let why = "this member has not switched to Tenure's protocol. If etcd still leads, remove \
@@ -102,7 +102,7 @@ pub fn export(
             member.unwrap_or("this server")
         ));
     };
-    let store = state.machine().store();
+    let store = state.machine::<Kv>().store();
     let term = 2 + u64::from(checksum(store, &members)?) % TERMS;
     // The files are written under a temporary name, because etcd would mistake an incomplete
     // `member` directory for that of a new cluster.

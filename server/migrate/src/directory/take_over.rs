@@ -17,6 +17,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use tenure_kv::Kv;
 use tenure_raft::{ClusterTime, EntryId, Index, NodeId, Snapshot, Term};
+use tenure_replica::MachineType;
 use tenure_replica::takeover::InheritedState;
 use tenure_runtime::Options;
 use tenure_runtime::unstable::inherit::{self, InheritedMember};
@@ -85,10 +86,14 @@ pub(crate) fn convert(
     report.log();
     let Source { cluster_id, member_id, snapshot, removed, log_start, log, .. } = source;
     let configuration = snapshot.configuration.clone();
-    write_state(options, InheritedState { machine, snapshot, removed, origin: member_id })?;
+    write_state(
+        options,
+        InheritedState { machine: machine.into(), snapshot, removed, origin: member_id },
+    )?;
     inherit::write_log(options, log_start, &log)?;
     layout.move_aside()?;
-    inherit::claim::<Kv>(
+    inherit::claim(
+        MachineType::of::<Kv>(),
         options,
         InheritedMember { cluster_id, member_id, configuration, contacts: [].into() },
     )?;
@@ -139,14 +144,14 @@ pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
         };
         write_state(
             options,
-            InheritedState { machine, snapshot, removed: members.removed, origin },
+            InheritedState { machine: machine.into(), snapshot, removed: members.removed, origin },
         )?;
     }
     remove_durably(&message_path)?;
     remove_durably(&database_path)
 }
 
-fn write_state(options: &Options, state: InheritedState<Kv>) -> Result<(), MigrateError> {
+fn write_state(options: &Options, state: InheritedState) -> Result<(), MigrateError> {
     let directory = Layout::from_options(options).snap_dir();
     Ok(with_progress("writing the checkpoint", Some(&directory), || {
         inherit::write_state(options, state)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tenure_kv::{Kv, Replica};
+use tenure_kv::Replica;
 use tenure_net::Url;
 use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{NodeId, Time};
@@ -58,7 +58,7 @@ impl Driver {
         shared: Arc<Shared>,
         queue: mpsc::Receiver<Event>,
         options: &Options,
-        recovered: &RecoveredMember<Kv>,
+        recovered: &RecoveredMember,
     ) -> Driver {
         let max_leaderless_us =
             (MAX_LEADERLESS_TIMEOUTS * options.election_timeout).as_micros() as u64;
@@ -158,7 +158,7 @@ impl Shared {
     }
 }
 
-impl Predecessor<Kv> for Driver {
+impl Predecessor for Driver {
     fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.queue.poll_recv_many(context, &mut self.events, MAX_EVENTS).map(drop)
     }

@@ -11,7 +11,7 @@ use tenure_kv::Kv;
 use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_raft::Configuration;
-use tenure_replica::MemberInfo;
+use tenure_replica::{MachineType, MemberInfo};
 use tenure_runtime::unstable::inherit::{self, InheritedMember};
 use tenure_runtime::{Options, StartError};
 use tokio::time::{Instant, sleep};
@@ -202,7 +202,7 @@ pub async fn join(options: &Options) -> Result<(), MigrateError> {
                 configuration: Configuration::default(),
                 contacts,
             };
-            inherit::claim::<Kv>(options, inherited)?;
+            inherit::claim(MachineType::of::<Kv>(), options, inherited)?;
             return Layout::from_options(options).keep_etcd_out();
         }
         if Instant::now() >= deadline {

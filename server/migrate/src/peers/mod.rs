@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tenure_kv::{Kv, KvReplica};
+use tenure_kv::KvReplica;
 use tenure_net::LogThrottle;
 use tenure_net::Url;
 use tenure_raft::NodeId;
@@ -160,7 +160,7 @@ impl Migration {
     /// Creates the handler of etcd's peer protocol, and attaches it to a member that is about to
     /// start.
     pub fn attach(
-        recovered: &mut RecoveredMember<Kv>,
+        recovered: &mut RecoveredMember,
         options: &Options,
         settings: Settings,
     ) -> Migration {

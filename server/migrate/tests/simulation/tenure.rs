@@ -17,7 +17,7 @@ use tenure_replica::{MemberRecord, PeerMessage, RecoveryError, Reply, RequestId,
 use tenure_sim_cluster::history::History;
 use tenure_sim_cluster::observation::Observation;
 use tenure_sim_cluster::{
-    AnyReply, Cluster, ClusterPlan, Disks, Hosted, Launch, Process, Random, Workload,
+    AnyReply, Cluster, ClusterPlan, Disks, Launch, Process, Random, Workload,
 };
 
 use crate::etcd::{Divergence, Etcd};
@@ -44,7 +44,7 @@ pub(crate) enum Packet {
 }
 
 /// A running Tenure member.
-pub(crate) type Tenure = Process<Hosted<Kv>, FrontEnd>;
+pub(crate) type Tenure = Process<FrontEnd>;
 
 /// The state of a Tenure member besides its replica.
 pub(crate) struct FrontEnd {
@@ -70,7 +70,7 @@ pub(crate) fn id(number: u64) -> NodeId {
 
 /// Converts a simulated etcd member to Tenure's formats. Returns its state after the entries up to
 /// `applied`, and its whole log as Tenure entries.
-fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedState<Kv>, Vec<Entry>) {
+fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedState, Vec<Entry>) {
     let Divergence { mut has_wrong_value, extra_ttl_s } = etcd.divergence;
     let own_rules = Rules {
         min_lease_ttl_s: Rules::default().min_lease_ttl_s + extra_ttl_s,
@@ -110,7 +110,7 @@ fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedStat
     }
     (
         InheritedState {
-            machine: state.machine().clone(),
+            machine: state.machine::<Kv>().clone().into(),
             snapshot,
             removed: Vec::new(),
             origin: id(etcd.id),
@@ -170,7 +170,6 @@ pub(crate) fn transport(outbox: &mut Vec<(u64, Packet)>) -> impl FnMut(raftpb::M
 }
 
 impl Workload for Bridged {
-    type Replica = Hosted<Kv>;
     type FrontEnd = FrontEnd;
     type Event = raftpb::Message;
     type Activity<'a> = Infallible;
@@ -178,7 +177,7 @@ impl Workload for Bridged {
     const IS_SCRIPTED: bool = true;
 
     fn start(&mut self, launch: Launch, _: &mut Random) -> Result<Tenure, RecoveryError> {
-        let (replica, workers) = launch.recover(Kv::default())?;
+        let (replica, workers) = launch.recover(Kv::default().into())?;
         let options = bridge::Options { rules: Rules::default(), max_leaderless_us: 4_000_000 };
         let front_end = FrontEnd {
             bridge: Bridge::new(options, &replica),
@@ -206,7 +205,7 @@ impl Workload for Bridged {
         }
     }
 
-    fn observe(&mut self, _: u64, _: &History, seen: &Observation<'_, Hosted<Kv>, Infallible>) {
+    fn observe(&mut self, _: u64, _: &History, seen: &Observation<'_, Infallible>) {
         match seen {
             Observation::Settled { member, .. } => {
                 assert_eq!(member.replica.halt(), None, "no member stops");

@@ -7,7 +7,7 @@ use prost::Message as _;
 use serde_json::json;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_disk::Crash;
-use tenure_kv::{KvReplica, Proposal};
+use tenure_kv::{Kv, KvReplica, Proposal};
 use tenure_migrate::bridge::Presence;
 use tenure_migrate::format::members::{Member, Members};
 use tenure_migrate::format::raftpb::{self, CONF_CHANGE_ENTRY, ConfChange, Entry};
@@ -194,9 +194,10 @@ impl World {
             };
             etcd.propose(Entry { data: request.encode_to_vec().into(), ..Entry::default() });
         } else if let Some(tenure) = self.tenure(number) {
-            let request = tenure
-                .replica
-                .propose(now, &Proposal(Command::put(PutRequest { key, ..PutRequest::default() })));
+            let request = tenure.replica.propose::<Kv>(
+                now,
+                &Proposal(Command::put(PutRequest { key, ..PutRequest::default() })),
+            );
             tenure.front_end.puts.insert(request, key_number);
         }
         key_number

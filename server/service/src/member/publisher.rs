@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tenure_kv::{Compacted, Kv, KvReplica, Notification, Replica, ValueStatus};
+use tenure_kv::{Compacted, KvReplica, Notification, Replica, ValueStatus};
 use tenure_runtime::unstable::{Dropper, Notice, Observer};
 use tenure_store::{Store, Users};
 use tokio::sync::{mpsc, watch};
@@ -60,7 +60,7 @@ enum QuotaUse {
     Exceeded,
 }
 
-impl Observer<Kv> for Publisher {
+impl Observer for Publisher {
     fn before_batch(&mut self) {
         self.state.set(None);
     }

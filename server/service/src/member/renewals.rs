@@ -147,8 +147,9 @@ async fn forward(
         stream::iter(ids.clone()).map(|id| predecessor.renew(id)).buffered(MAX_FORWARDED);
     let ttls: Vec<Option<i64>> = renewals.try_collect().await?;
     let Some(ttls) = ttls.into_iter().collect() else { return Ok(None) };
-    let revision =
-        member.inspect(|replica| replica.machine().map_or(0, |kv| kv.store().revision())).await?;
+    let revision = member
+        .inspect(|replica| replica.machine::<Kv>().map_or(0, |kv| kv.store().revision()))
+        .await?;
     // The entries of etcd's log have no time.
     Ok(Some(Written {
         result: Ok(Response::Leases(LeaseResponse::Renewed(ttls))),

@@ -77,9 +77,10 @@ impl View<'_> {
         let mut plan = self.archive.plan(&self.catalog, timeline, target).await?;
         plan.max_unsaved_bytes = 50_000;
         let restore =
-            Restore::begin(MemoryDisk::new(), Kv::default())?.imitating_next_release(true);
-        let (replay, moment) = Box::pin(self.archive.replay(&plan, restore, &mut ())).await?;
-        let store = replay.state().machine().store();
+            Restore::begin(MemoryDisk::new(), Kv::default().into())?.imitating_next_release(true);
+        let (replay, moment) =
+            Box::pin(self.archive.replay::<Kv, _>(&plan, restore, &mut ())).await?;
+        let store = replay.state().machine::<Kv>().store();
         let state = store.snapshot();
         let unreadable = state.records().find(|(_, event)| event.kv.value.read().is_err());
         self.cluster.report.require(unreadable.is_none(), Rule::RestoreIsComplete, || {

@@ -94,8 +94,8 @@ impl KeptData {
         machine.replace_directory(Path::new(DATA_DIR).join("member"), &copy);
         let mut options = Options::new("copy", DATA_DIR, "").host(Host::simulated(&machine));
         options.imitates_next_release = true;
-        let stopped = read_stopped(&options, Kv::default().salvaging()).ok()?;
-        Some(stopped.state.machine().salvaged().state)
+        let stopped = read_stopped(&options, Kv::default().salvaging().into()).ok()?;
+        Some(stopped.state.machine::<Kv>().salvaged().state)
     }
 }
 

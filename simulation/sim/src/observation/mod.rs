@@ -7,10 +7,9 @@ mod zookeeper;
 
 use std::fmt;
 
-use tenure_kv::Kv;
 use tenure_raft::{ClusterTime, EntryId, NodeId};
 use tenure_replica::RequestId;
-use tenure_sim_cluster::{Hosted, observation};
+use tenure_sim_cluster::observation;
 use tenure_store::Caller;
 use tenure_store::watch::WatchResponse;
 
@@ -23,10 +22,10 @@ pub use tenure_sim_cluster::observation::{DiskPart, Fault, MemberError, Recovere
 pub use zookeeper::Traffic;
 
 /// An observable event of a simulated run of the key-value store.
-pub type Observation<'a> = observation::Observation<'a, Hosted<Kv>, Activity<'a>>;
+pub type Observation<'a> = observation::Observation<'a, Activity<'a>>;
 
 /// A read-only view of a running member.
-pub type MemberView<'a> = observation::MemberView<'a, Hosted<Kv>>;
+pub type MemberView<'a> = observation::MemberView<'a>;
 
 /// An event that concerns the store's clients or the phases of a run. Clients are numbered from 0.
 #[derive(Clone, Copy, Debug)]

@@ -6,14 +6,13 @@ use tenure_kv::zookeeper::{Processor, Request};
 use tenure_kv::{Kv, RenewalBatch, Renewals, Replica, ValueCache};
 use tenure_raft::Time;
 use tenure_replica::{FileId, Notice, RequestId};
-use tenure_sim_cluster::Hosted;
 use tenure_store::watch::{Changes, Watches};
 use tenure_store::{HasValues, ValueError};
 
 use crate::workload::{LeaseAction, OperationId};
 
 /// A running member of the key-value store.
-pub(crate) type Process = tenure_sim_cluster::Process<Hosted<Kv>, FrontEnd>;
+pub(crate) type Process = tenure_sim_cluster::Process<FrontEnd>;
 
 /// A client that waits for a member's response, and its operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,7 +99,7 @@ impl FrontEnd {
     /// Proposes the queued lease renewals as one batch, if a batch is due.
     pub(super) fn renew_leases(&mut self, now: Time, replica: &mut Replica) {
         if let Some(batch) = self.renewals.begin(now) {
-            self.renewing.insert(replica.propose(now, &batch.proposal()), batch);
+            self.renewing.insert(replica.propose::<Kv>(now, &batch.proposal()), batch);
         }
     }
 }

@@ -11,7 +11,7 @@ pub(crate) mod quiescence;
 use bytes::Bytes;
 use tenure_kv::{Kv, Notification, ValueCache, ValueOptions};
 use tenure_raft::{ClusterTime, Entry, Index, Payload, Time};
-use tenure_replica::{Notice, RecoveryError, RequestId, command_bytes};
+use tenure_replica::{AnyOutput, Notice, RecoveryError, RequestId, command_bytes};
 use tenure_sim_cluster::history::History;
 use tenure_sim_cluster::{AnyReply, Cluster, Hosted, Launch, Random, Workload};
 use tenure_store::{Caller, ClusterCommand, Command, PutRequest, Rejection, Store};
@@ -84,7 +84,6 @@ fn report(world: &mut World, activity: Activity<'_>) {
 }
 
 impl Workload for KvWorkload {
-    type Replica = Hosted<Kv>;
     type FrontEnd = FrontEnd;
     type Event = Event;
     type Activity<'a> = Activity<'a>;
@@ -111,7 +110,7 @@ impl Workload for KvWorkload {
             ..ValueOptions::default()
         };
         let machine = Kv::default().with_max_inline_keys(plan.max_inline_keys).with_values(values);
-        let (replica, workers) = launch.recover(machine)?;
+        let (replica, workers) = launch.recover(machine.into())?;
         Ok(Process::new(replica, workers, FrontEnd::new(ValueCache::new(cache_bytes))))
     }
 
@@ -137,7 +136,7 @@ impl Workload for KvWorkload {
     }
 
     fn on_reply(world: &mut World, member: usize, request: RequestId, reply: AnyReply, _: Index) {
-        requests::on_reply(world, member, request, Hosted::<Kv>::downcast_reply(reply));
+        requests::on_reply(world, member, request, reply.map(AnyOutput::downcast::<Kv>));
     }
 
     fn observe(&mut self, at_us: u64, history: &History, observation: &Observation<'_>) {
@@ -222,8 +221,8 @@ impl Workload for KvWorkload {
         pings.fold(front_end.renewals.next_deadline(), Time::min)
     }
 
-    fn installed_bytes(replica: &Hosted<Kv>) -> u64 {
-        replica.checkpointed_machine().map_or(0, |kv| kv.store().checkpoint_bytes())
+    fn installed_bytes(replica: &Hosted) -> u64 {
+        replica.checkpointed_machine::<Kv>().map_or(0, |kv| kv.store().checkpoint_bytes())
     }
 
     fn credentials() -> Option<Bytes> {

@@ -14,21 +14,17 @@ use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
 use crate::checkpoint::files::{DataFile, FileName};
 use crate::checkpoint::job::{CopyDone, CopyJob};
 use crate::checkpoint::part::{self, PartError, SegmentReader};
-use crate::database::{failed, open_view};
-use crate::machine::StateMachine;
+use crate::database::failed;
 use crate::state::State;
 
 /// The free space that a copy leaves, as a multiple of the space reserved for a checkpoint.
 const MARGIN_FACTOR: u64 = 4;
 
 impl<D: Disk> CheckpointWorker<D> {
-    pub(super) fn run_copy_job<M: StateMachine>(
-        &mut self,
-        job: &CopyJob<M>,
-    ) -> Result<CopyDone, CheckpointFault> {
+    pub(super) fn run_copy_job(&mut self, job: &CopyJob) -> Result<CopyDone, CheckpointFault> {
         match job {
             CopyJob::OpenView(state) => {
-                self.view = Some((open_view(&state.machine), state.feature_level()));
+                self.view = Some((state.machine.view(), state.feature_level()));
                 Ok(CopyDone::ViewOpened)
             }
             CopyJob::Write => {
@@ -76,10 +72,7 @@ impl<D: Disk> CheckpointWorker<D> {
 
     /// Replaces the database with the copy in the newest checkpoint, whose metadata `state` has.
     /// No error may be retried, since the database may be half loaded.
-    pub(crate) fn load_copy<M: StateMachine>(
-        &self,
-        state: &mut State<M>,
-    ) -> Result<(), CheckpointFault> {
+    pub(crate) fn load_copy(&self, state: &mut State) -> Result<(), CheckpointFault> {
         let Some(copy) = self.checkpoints.last().and_then(|newest| newest.files.first()) else {
             let why = "it has no copy of the database".to_owned();
             return Err(CheckpointFault::Damaged { path: self.disk.path_of(""), why });

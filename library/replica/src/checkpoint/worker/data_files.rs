@@ -13,16 +13,16 @@ use tenure_disk::{Disk, DiskFile, SharedFile};
 use super::{CheckpointWorker, Output};
 use crate::checkpoint::fault::{CheckpointFault, fault};
 use crate::checkpoint::files::{DataFile, FileName};
-use crate::machine::{FileId, FileInfo, SnapshotFiles, StateMachine};
+use crate::machine::{AnyMachine, FileId, FileInfo, SnapshotFiles};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
 impl<D: Disk> CheckpointWorker<D> {
     /// Lets the state machine create and remove data files. Returns the data files of the new
     /// checkpoint.
-    pub(super) fn save_files<M: StateMachine>(
+    pub(super) fn save_files(
         &mut self,
-        machine: &mut M,
+        machine: &mut AnyMachine,
     ) -> Result<Vec<DataFile>, CheckpointFault> {
         let files = self.checkpoints.last().map(|newest| newest.files.clone()).unwrap_or_default();
         let mut directory = Directory { worker: self, files, fault: OnceCell::new() };
@@ -33,9 +33,9 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok(directory.files)
     }
 
-    pub(super) fn open_files<M: StateMachine>(
+    pub(super) fn open_files(
         &mut self,
-        machine: &mut M,
+        machine: &mut AnyMachine,
         files: &[DataFile],
     ) -> Result<(), CheckpointFault> {
         let directory = Directory { worker: self, files: files.to_vec(), fault: OnceCell::new() };

@@ -40,7 +40,7 @@ use crate::data_dir::{
     INCOMING_FILE, MANIFEST_SUFFIX, RESERVE_FILE, SEGMENT_SUFFIX, TEMPORARY_SEGMENT,
 };
 use crate::database;
-use crate::machine::{FileId, StateMachine, View};
+use crate::machine::{FileId, View};
 use crate::state::State;
 
 const KEPT_CHECKPOINTS: usize = 2;
@@ -78,6 +78,8 @@ pub struct CheckpointWorker<D: Disk> {
     is_suspect: bool,
     /// The disk space that is reserved for the next checkpoint, in bytes.
     reserved_bytes: u64,
+    /// Whether the state machine has a database, which checkpoints do not contain.
+    has_database: bool,
     /// The view of a database that the next job copies, with the feature level of its state.
     view: Option<(io::Result<View>, u8)>,
 }
@@ -115,6 +117,7 @@ impl<D: ForkedDisk> CheckpointWorker<D> {
             failed_attempts: self.failed_attempts,
             is_suspect: self.is_suspect,
             reserved_bytes: self.reserved_bytes,
+            has_database: self.has_database,
             view: None,
         }
     }
@@ -130,10 +133,10 @@ impl<D: Disk> CheckpointWorker<D> {
     /// Fails if the disk fails, or the newest checkpoint is corrupt or cannot be loaded.
     ///
     /// [`Options::max_dead_checkpoint_bytes`]: crate::Options::max_dead_checkpoint_bytes
-    pub fn open<M: StateMachine>(
+    pub fn open(
         disk: D,
         max_dead_bytes: u64,
-        state: &mut State<M>,
+        state: &mut State,
     ) -> Result<(Self, Option<Snapshot>), CheckpointFault> {
         let mut worker = CheckpointWorker {
             disk,
@@ -150,6 +153,7 @@ impl<D: Disk> CheckpointWorker<D> {
             failed_attempts: 0,
             is_suspect: false,
             reserved_bytes: 0,
+            has_database: state.machine_type().has_database,
             view: None,
         };
         // After a process crash some file names may exist only in the page cache. They must be
@@ -215,10 +219,7 @@ impl<D: Disk> CheckpointWorker<D> {
     ///
     /// Every error is fatal: the member must stop. A lack of disk space is normally no error, and
     /// is reported in the outcome instead.
-    pub fn run<M: StateMachine>(
-        &mut self,
-        mut job: CheckpointJob<M>,
-    ) -> Result<CheckpointOutcome<M>, CheckpointFault> {
+    pub fn run(&mut self, mut job: CheckpointJob) -> Result<CheckpointOutcome, CheckpointFault> {
         let done = self.work(&mut job)?;
         let state = match job {
             CheckpointJob::Take { state, .. }
@@ -237,10 +238,7 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok(CheckpointOutcome { done, state })
     }
 
-    fn work<M: StateMachine>(
-        &mut self,
-        job: &mut CheckpointJob<M>,
-    ) -> Result<CheckpointDone, CheckpointFault> {
+    fn work(&mut self, job: &mut CheckpointJob) -> Result<CheckpointDone, CheckpointFault> {
         match job {
             CheckpointJob::Take { snapshot, state, sent, damaged, withholds_damaged } => {
                 self.sent = std::mem::take(sent);
@@ -258,7 +256,7 @@ impl<D: Disk> CheckpointWorker<D> {
                 }
             }
             &mut CheckpointJob::Load { to, last_included, .. }
-                if M::HAS_DATABASE && !self.has_copy(last_included) =>
+                if self.has_database && !self.has_copy(last_included) =>
             {
                 let unreadable = Some("its copy of the database was removed".to_owned());
                 Ok(CheckpointDone::Unavailable { to, last_included, unreadable })
@@ -292,16 +290,16 @@ impl<D: Disk> CheckpointWorker<D> {
         }
     }
 
-    fn take<M: StateMachine>(
+    fn take(
         &mut self,
         snapshot: Snapshot,
-        state: &mut State<M>,
+        state: &mut State,
         withholds_damaged: bool,
     ) -> Result<CheckpointDone, CheckpointFault> {
         let first_id = self.next_file_id;
         database::sync(&mut state.machine)?;
         let mut files =
-            if M::HAS_DATABASE { Vec::new() } else { self.save_files(&mut state.machine)? };
+            if self.has_database { Vec::new() } else { self.save_files(&mut state.machine)? };
         for file in &mut files {
             file.is_withheld =
                 withholds_damaged && (file.is_withheld || self.damaged.contains(&file.id));
@@ -436,10 +434,10 @@ impl<D: Disk> CheckpointWorker<D> {
         self.remove_old(KEPT_CHECKPOINTS)
     }
 
-    fn read_checkpoint<M: StateMachine>(
+    fn read_checkpoint(
         &self,
         manifest: &Manifest,
-        state: &mut State<M>,
+        state: &mut State,
     ) -> Result<(), CheckpointFault> {
         for segment in &manifest.segments {
             let name = segment_name(segment.last_included);

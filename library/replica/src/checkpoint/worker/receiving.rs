@@ -18,7 +18,6 @@ use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
 use crate::checkpoint::stream::{HEADER_BYTES, decode_header};
 use crate::data_dir::INCOMING_FILE;
 use crate::database;
-use crate::machine::StateMachine;
 use crate::state::State;
 
 /// The state of a checkpoint that is being received.
@@ -132,10 +131,7 @@ impl<D: Disk> CheckpointWorker<D> {
 
     /// Loads a received, non-incremental checkpoint into `state` without installing it. The next
     /// checkpoint that is taken inherits its data files.
-    pub(crate) fn load_incoming<M: StateMachine>(
-        &mut self,
-        state: &mut State<M>,
-    ) -> Result<(), CheckpointFault> {
+    pub(crate) fn load_incoming(&mut self, state: &mut State) -> Result<(), CheckpointFault> {
         let path = self.disk.path_of(INCOMING_FILE);
         let Some(Incoming { files, next: Next::Segments(Output { file, len_bytes, .. }) }) =
             self.incoming.take()
@@ -151,17 +147,17 @@ impl<D: Disk> CheckpointWorker<D> {
             segments: Vec::new(),
             files,
         });
-        if M::HAS_DATABASE {
+        if self.has_database {
             self.load_copy(state)?;
             self.remove_loaded_copy()?;
         }
         self.forget_incoming()
     }
 
-    pub(super) fn install<M: StateMachine>(
+    pub(super) fn install(
         &mut self,
         snapshot: &Snapshot,
-        state: &mut State<M>,
+        state: &mut State,
     ) -> Result<CheckpointDone, CheckpointFault> {
         let last_included = snapshot.last_included;
         let path = self.disk.path_of(INCOMING_FILE);
@@ -173,7 +169,7 @@ impl<D: Disk> CheckpointWorker<D> {
             return Ok(CheckpointDone::Damaged { last_included });
         };
         let (since, Header { cursor, stamp, .. }) =
-            match SegmentReader::new(&file, len_bytes).verify::<M>() {
+            match SegmentReader::new(&file, len_bytes).verify(state.machine_type()) {
                 Ok((since, last)) if last.applied_index == last_included.index => (since, last),
                 Ok(_) | Err(PartError::Damaged(_)) => {
                     return Ok(CheckpointDone::Damaged { last_included });
@@ -202,7 +198,7 @@ impl<D: Disk> CheckpointWorker<D> {
                 .map_err(|error| not_loaded(error, &path))?;
         }
         file.sync().map_err(fault("sync", path))?;
-        if M::HAS_DATABASE && state.database.stamp != stamp {
+        if self.has_database && state.database.stamp != stamp {
             state.database.allow_replacement(&mut state.machine, stamp)?;
         }
         database::sync(&mut state.machine)?;
@@ -225,7 +221,7 @@ impl<D: Disk> CheckpointWorker<D> {
                 fault => fault,
             })?;
         }
-        if M::HAS_DATABASE {
+        if self.has_database {
             if state.database.awaits_replacement() {
                 self.load_copy(state)?;
             }

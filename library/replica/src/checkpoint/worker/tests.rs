@@ -7,16 +7,16 @@ use super::*;
 use crate::checkpoint::files::DataFile;
 use crate::test_machine::Text;
 
-fn empty() -> State<Text> {
+fn empty() -> State {
     State::new(Text::default(), Index(0))
 }
 
-fn put(state: &mut State<Text>, bytes: usize) {
+fn put(state: &mut State, bytes: usize) {
     state.applied_index = state.applied_index.next();
-    state.machine.0 += &"v".repeat(bytes);
+    state.machine = Text(state.machine::<Text>().0.clone() + &"v".repeat(bytes)).into();
 }
 
-fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State<Text>) -> CheckpointDone {
+fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State) -> CheckpointDone {
     let last_included = EntryId::new(state.applied_index, Term(1));
     let snapshot =
         Snapshot { last_included, time: ClusterTime(0), configuration: Configuration::default() };

@@ -379,6 +379,10 @@ pub trait StateMachine: Send + Sized + 'static {
 
     // ---- Unstable: hooks for Tenure's own server ------------------------------------------------
 
+    /// The methods with which a simulator clones a replica of this machine.
+    #[doc(hidden)]
+    const CLONE: Option<CloneMethods<Self>> = None;
+
     /// Whether the members stop at a [`ClusterEvent::Disagreement`]. If not, `advance` handles it.
     #[doc(hidden)]
     const STOPS_ON_DISAGREEMENT: bool = true;
@@ -419,6 +423,15 @@ pub trait StateMachine: Send + Sized + 'static {
     fn may_change_members(&self, credentials: Option<&[u8]>) -> bool {
         true
     }
+}
+
+/// The implementations of `Clone` for a machine and its outputs.
+#[derive(Debug)]
+pub struct CloneMethods<M: StateMachine> {
+    /// Clones the machine.
+    pub machine: fn(&M) -> M,
+    /// Clones an output.
+    pub output: fn(&M::Output) -> M::Output,
 }
 
 /// Returns the name of a type, without its module and parameters.

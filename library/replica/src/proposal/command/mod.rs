@@ -28,7 +28,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tenure_raft::{Entry, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
-use crate::machine::{Codec, SessionId, Shape, StateMachine};
+use crate::machine::{AnyCommand, Command, MachineType, SessionId, Shape};
 use crate::membership::cluster_state::ClusterCommand;
 
 const HEADER_VERSION: u8 = 1;
@@ -138,13 +138,13 @@ pub enum CommandError {
 
 /// The decoded command of a log entry: a command for the state machine, or a change to the
 /// cluster's metadata.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Body<C> {
-    Machine(C),
+#[derive(Debug)]
+pub(crate) enum Body {
+    Machine(AnyCommand),
     Cluster(ClusterCommand),
 }
 
-impl<C> Body<C> {
+impl Body {
     pub(crate) fn into_cluster_command(self) -> Option<ClusterCommand> {
         if let Body::Cluster(command) = self { Some(command) } else { None }
     }
@@ -152,44 +152,49 @@ impl<C> Body<C> {
 
 /// Returns the feature level that the state machine declares for a command, or 1 if it declares
 /// none.
-pub(crate) fn level_of<M: StateMachine>(command: &M::Command) -> FeatureLevel {
-    FeatureLevel(M::command_level(command).unwrap_or(1).max(1))
+pub(crate) fn level_of(command: &dyn Command) -> FeatureLevel {
+    FeatureLevel(command.level().unwrap_or(1).max(1))
 }
 
 /// Encodes a command with its header. Returns `None` if encoding fails, or the result cannot be
 /// decoded: such an entry in the log would stop every member.
-pub(crate) fn encode<M: StateMachine>(
+pub(crate) fn encode(
+    machine_type: &MachineType,
     id: ProposalId,
-    command: &M::Command,
+    command: &dyn Command,
     conditions: Conditions,
 ) -> Option<Bytes> {
-    try_encode::<M>(id, command, conditions).ok()
+    try_encode(machine_type, id, command, conditions).ok()
 }
 
 /// Encodes a command like [`encode`], but returns the reason for a failure.
-pub(crate) fn try_encode<M: StateMachine>(
+pub(crate) fn try_encode(
+    machine_type: &MachineType,
     id: ProposalId,
-    command: &M::Command,
+    command: &dyn Command,
     conditions: Conditions,
 ) -> Result<Bytes, String> {
-    let mut out = header(id, level_of::<M>(command).0);
+    let mut out = header(id, level_of(command).0);
     conditions.encode(&mut out);
     command.encode(&mut out).map_err(|error| error.to_string())?;
     let bytes = Bytes::from(out);
-    decode::<M>(&bytes, FeatureLevel::MAX).map_err(|error| error.to_string())?;
+    decode(machine_type, &bytes, FeatureLevel::MAX).map_err(|error| error.to_string())?;
     Ok(bytes)
 }
 
 /// Re-encodes a command for an older release, whose command type is described by `older`. Fails if
 /// any information would be lost.
-pub(crate) fn restrict<M: StateMachine>(bytes: Bytes, older: &Shape) -> io::Result<Bytes> {
+pub(crate) fn restrict(
+    machine_type: &MachineType,
+    bytes: Bytes,
+    older: &Shape,
+) -> io::Result<Bytes> {
     if !older.is_known() {
         return Ok(bytes);
     }
     let offset = command_offset(&bytes);
-    let body = bytes.slice(offset..);
-    let declared_by = M::command_level(&M::Command::decode(&body)?).and(Some(M::FEATURE_LEVEL));
-    Ok([&bytes[..offset], &M::Command::restrict(&body, older, declared_by)?].concat().into())
+    let command = machine_type.restrict_command(&bytes.slice(offset..), older)?;
+    Ok([&bytes[..offset], &command].concat().into())
 }
 
 /// Encodes a change to the cluster's metadata as the payload of a log entry, with its header.
@@ -221,17 +226,19 @@ fn put_id(mut out: impl BufMut, id: ProposalId) {
 }
 
 /// Decodes a command and its proposal id, for a member that supports the feature level `level`.
-pub(crate) fn decode<M: StateMachine>(
+pub(crate) fn decode(
+    machine_type: &MachineType,
     bytes: &Bytes,
     level: FeatureLevel,
-) -> Result<(ProposalId, Body<M::Command>), CommandError> {
+) -> Result<(ProposalId, Body), CommandError> {
     let (id, conditions) = decode_header(bytes, level)?;
-    if conditions.session.is_some() && !M::SESSIONS.is_enabled() {
+    if conditions.session.is_some() && !machine_type.has_sessions() {
         return Err(CommandError::Undecodable("sessions are not enabled".to_owned()));
     }
     let body = match command_bytes(bytes) {
         Some(command) => Body::Machine(
-            M::Command::decode_in_release(&command, M::FEATURE_LEVEL)
+            machine_type
+                .decode_command(&command)
                 .map_err(|error| CommandError::Undecodable(error.to_string()))?,
         ),
         None => Body::Cluster(decode_cluster_command(bytes).ok_or(CommandError::Malformed)?),

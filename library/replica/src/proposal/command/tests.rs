@@ -4,6 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::machine::borrow_command;
 use crate::test_machine::{Append, Text};
 
 const LEVEL: FeatureLevel = FeatureLevel(1);
@@ -17,12 +18,23 @@ fn put() -> Append {
 }
 
 fn encode(id: ProposalId, command: &Append) -> Bytes {
-    super::encode::<Text>(id, command, Conditions::default()).expect("it can be decoded")
+    try_encode(id, command).expect("it can be decoded")
+}
+
+fn try_encode(id: ProposalId, command: &Append) -> Option<Bytes> {
+    super::encode(
+        MachineType::of::<Text>(),
+        id,
+        &borrow_command::<Text>(command),
+        Conditions::default(),
+    )
 }
 
 fn decode(bytes: &Bytes, level: FeatureLevel) -> Result<(ProposalId, Append), CommandError> {
-    match super::decode::<Text>(bytes, level)? {
-        (id, Body::Machine(command)) => Ok((id, command)),
+    match super::decode(MachineType::of::<Text>(), bytes, level)? {
+        (id, Body::Machine(command)) => {
+            Ok((id, command.erased().as_any().downcast_ref::<Append>().expect("its type").clone()))
+        }
         (_, Body::Cluster(_)) => Err(CommandError::Malformed),
     }
 }
@@ -95,12 +107,5 @@ fn command_of_a_newer_version_is_rejected_with_the_reason() {
 
 #[test]
 fn a_command_that_cannot_be_decoded_is_not_encoded() {
-    assert_eq!(
-        super::encode::<Text>(
-            proposal(1, 2, 3),
-            &Append("two\nlines".into()),
-            Conditions::default()
-        ),
-        None
-    );
+    assert_eq!(try_encode(proposal(1, 2, 3), &Append("two\nlines".into())), None);
 }

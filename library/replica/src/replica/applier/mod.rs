@@ -21,7 +21,7 @@ use crate::apply::{
     self, ApplyError, ApplyJob, Committed, Decoded, NotUnderstood, Outcome, removed_between,
 };
 use crate::job::Job;
-use crate::machine::{Effects, StateMachine};
+use crate::machine::Effects;
 use crate::membership::cluster_state::ClusterCommand;
 use crate::proposal::command::{self, Body, ProposalId};
 use crate::state::Slot;
@@ -46,9 +46,9 @@ pub(super) struct Applier {
 }
 
 /// The first queued entry, which can be applied in the event loop.
-pub(super) struct FastEntry<C> {
+pub(super) struct FastEntry {
     pub(super) index: Index,
-    pub(super) decoded: Decoded<C>,
+    pub(super) decoded: Decoded,
 }
 
 impl Applier {
@@ -126,7 +126,7 @@ impl Applier {
 
     /// Lets the state machine forget its record of the changes up to `through`, a value of
     /// `StateMachine::cursor`, because no later incremental snapshot begins before that position.
-    pub(super) fn forget_changes<M: StateMachine>(&mut self, slot: &mut Slot<M>, through: u128) {
+    pub(super) fn forget_changes(&mut self, slot: &mut Slot, through: u128) {
         self.forgotten_through = through;
         if let Some(state) = slot.state_mut() {
             state.machine.forget_changes(through);
@@ -143,24 +143,25 @@ impl Applier {
     /// Decodes the first queued entry, which stays in the queue. Returns `None` if there is no
     /// entry, a worker has the state, or the entry is too slow for the event loop and now waits for
     /// the apply worker.
-    pub(super) fn next_fast_entry<M: StateMachine>(
+    pub(super) fn next_fast_entry(
         &mut self,
-        shared: &Shared<M>,
-        slot: &Slot<M>,
-    ) -> Result<Option<FastEntry<M::Command>>, NotUnderstood> {
+        shared: &Shared,
+        slot: &Slot,
+    ) -> Result<Option<FastEntry>, NotUnderstood> {
         let (Some(machine), Some(committed)) = (slot.machine(), self.entries.front()) else {
             return Ok(None);
         };
-        let decoded = apply::decode::<M>(&committed.entry, shared.options.feature_level)?;
+        let decoded =
+            apply::decode(shared.machine_type, &committed.entry, shared.options.feature_level)?;
         let is_slow = match &decoded {
-            Some((_, Body::Machine(command))) => machine.is_slow(command),
+            Some((_, Body::Machine(command))) => machine.is_slow(command.erased()),
             // An upgrade is slow, because it saves and loads the whole state.
             Some((_, Body::Cluster(ClusterCommand::RaiseLevel { .. }))) => {
-                slot.cluster().older_state::<M>().is_some()
+                slot.cluster().older_state(shared.machine_type).is_some()
             }
             Some((_, Body::Cluster(_))) | None => false,
         };
-        if is_slow || apply::needs_transaction::<M>(decoded.as_ref()) {
+        if is_slow || apply::needs_transaction(shared.machine_type, decoded.as_ref()) {
             self.slow_at = Some(shared.now);
             return Ok(None);
         }
@@ -169,13 +170,13 @@ impl Applier {
 
     /// Applies the entry that [`Self::next_fast_entry`] has returned. `effects` is a buffer, which
     /// is empty again afterwards.
-    pub(super) fn apply_fast_entry<M: StateMachine>(
+    pub(super) fn apply_fast_entry(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &mut Slot<M>,
-        entry: FastEntry<M::Command>,
+        shared: &mut Shared,
+        slot: &mut Slot,
+        entry: FastEntry,
         effects: &mut Effects,
-    ) -> Result<Outcome<M::Output>, ApplyError> {
+    ) -> Result<Outcome, ApplyError> {
         let committed = self.entries.front().expect("it is the first");
         assert_eq!(committed.entry.id.index, entry.index, "the decoded entry is the first");
         let state = slot.state_mut().expect("it has the machine");
@@ -204,10 +205,10 @@ impl Applier {
 
     /// Hands all queued entries to the apply worker, unless another worker has the state. The
     /// worker stops early once the state machine's `unsaved_bytes` reach `max_unsaved_bytes`.
-    pub(super) fn begin_job<M: StateMachine>(
+    pub(super) fn begin_job(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &mut Slot<M>,
+        shared: &mut Shared,
+        slot: &mut Slot,
         max_unsaved_bytes: u64,
     ) {
         assert!(!self.is_running, "the worker applies one batch at a time");
@@ -228,10 +229,10 @@ impl Applier {
 
     /// Finishes a job of the apply worker, after the caller has put the resulting state into
     /// `slot`. The `remaining` entries, which the worker has not applied, are queued again.
-    pub(super) fn end_job<M: StateMachine>(
+    pub(super) fn end_job(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &mut Slot<M>,
+        shared: &mut Shared,
+        slot: &mut Slot,
         mut effects: Effects,
         mut remaining: VecDeque<Committed>,
     ) {
@@ -247,7 +248,7 @@ impl Applier {
 
     /// Pauses apply because the first queued entry cannot be applied, and drops the queue. Raft
     /// hands the entries out again when the pause ends. Returns a remedy if the failure persists.
-    pub(super) fn pause<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Remedy> {
+    pub(super) fn pause(&mut self, shared: &mut Shared) -> Option<Remedy> {
         assert!(!self.is_running, "Raft must not hand out the worker's entries again");
         self.entries.clear();
         self.slow_at = None;
@@ -258,11 +259,7 @@ impl Applier {
         self.pause.prolong(now, options);
     }
 
-    pub(super) fn resume_if_due<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        is_repaired: bool,
-    ) {
+    pub(super) fn resume_if_due(&mut self, shared: &mut Shared, is_repaired: bool) {
         self.pause.end_if_due(shared, is_repaired);
     }
 
@@ -297,7 +294,7 @@ impl Applier {
 
 /// Turns the side effects of applied entries into jobs: values to drop in the background, and
 /// events for subscribers.
-fn pass_on<M: StateMachine>(shared: &mut Shared<M>, effects: &mut Effects) {
+fn pass_on(shared: &mut Shared, effects: &mut Effects) {
     shared.push_all(effects.garbage.drain(..).map(Job::Discard));
     shared.push_all(effects.notices.drain(..).map(Job::Notice));
 }

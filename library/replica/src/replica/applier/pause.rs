@@ -7,7 +7,6 @@
 use tenure_raft::{Index, RoleKind, Time};
 
 use crate::Options;
-use crate::machine::StateMachine;
 use crate::replica::shared::Shared;
 
 /// The help that a member needs with an entry that it repeatedly fails to apply.
@@ -31,7 +30,7 @@ pub(super) struct Pause {
 impl Pause {
     /// Pauses apply because the next entry cannot be applied, and schedules a retry. Returns a
     /// remedy if the failure persists.
-    pub(super) fn begin<M: StateMachine>(&mut self, shared: &mut Shared<M>) -> Option<Remedy> {
+    pub(super) fn begin(&mut self, shared: &mut Shared) -> Option<Remedy> {
         let now = shared.now;
         let index = shared.node.log().last_applied().next();
         shared.node.pause_apply(now);
@@ -58,11 +57,7 @@ impl Pause {
     }
 
     /// Resumes a paused apply if the retry is due, or something has been repaired.
-    pub(super) fn end_if_due<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        is_repaired: bool,
-    ) {
+    pub(super) fn end_if_due(&mut self, shared: &mut Shared, is_repaired: bool) {
         if self.resume_at.take_if(|at| is_repaired || *at <= shared.now).is_some() {
             shared.node.resume_apply(shared.now);
         }

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use tenure_raft::quorum::quorum_value;
 use tenure_raft::{Configuration, NodeId, Quorum, RoleKind};
 
-use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::message::PeerMessage;
 use crate::replica::shared::Shared;
@@ -92,9 +91,9 @@ impl ConsistencyCheck {
     }
 
     /// Records this member's state hash after the entry at `index`, and reports it to the leader.
-    pub(super) fn note_state<M: StateMachine>(
+    pub(super) fn note_state(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         index: u64,
         hash: u64,
@@ -108,9 +107,9 @@ impl ConsistencyCheck {
     }
 
     /// Handles a peer's report of its state hash.
-    pub(super) fn on_state_hash<M: StateMachine>(
+    pub(super) fn on_state_hash(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         from: NodeId,
         index: u64,
@@ -124,7 +123,7 @@ impl ConsistencyCheck {
 
     /// As the leader, compares the members' state hashes at `index`. Proposes an entry that records
     /// the result if they differ, or if they confirm the state chosen in a migration from etcd.
-    fn compare<M: StateMachine>(&self, shared: &mut Shared<M>, cluster: &ClusterState, index: u64) {
+    fn compare(&self, shared: &mut Shared, cluster: &ClusterState, index: u64) {
         if shared.node.role() != RoleKind::Leader {
             return;
         }

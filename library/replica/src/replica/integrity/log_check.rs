@@ -17,7 +17,6 @@ use tenure_raft::{Envelope, Index, Node, NodeId, RoleKind, Term, Time};
 
 use crate::apply::digest_after;
 use crate::identity::{Containment, IdentityFault, LogDigest};
-use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::message::{LogMatch, PeerMessage};
 use crate::replica::shared::Shared;
@@ -74,11 +73,7 @@ impl LogCheck {
     }
 
     /// Notices a new leader, and sends it a request when one is due.
-    pub(super) fn request_if_due<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        cluster: &ClusterState,
-    ) {
+    pub(super) fn request_if_due(&mut self, shared: &mut Shared, cluster: &ClusterState) {
         let candidate = || shared.node.voted_for().filter(|&id| id != shared.node.id());
         let Some(leader) = shared.node.leader_id().or_else(candidate) else { return };
         let term = shared.node.current_term();
@@ -98,7 +93,7 @@ impl LogCheck {
         self.schedule(shared);
     }
 
-    fn schedule<M: StateMachine>(&mut self, shared: &Shared<M>) {
+    fn schedule(&mut self, shared: &Shared) {
         let options = &shared.options;
         let delay_us = if self.is_pending {
             options.raft.heartbeat_interval_us
@@ -110,9 +105,9 @@ impl LogCheck {
 
     /// Handles a request as the leader, or a response as a follower. After an error the member must
     /// stop permanently.
-    pub(super) fn on_message<M: StateMachine>(
+    pub(super) fn on_message(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         from: NodeId,
         message: LogMatch,

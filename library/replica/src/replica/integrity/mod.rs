@@ -21,7 +21,6 @@ use crate::Options;
 use crate::checkpoint::job::CheckpointJob;
 use crate::identity::IdentityFault;
 use crate::job::Job;
-use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::message::LogMatch;
 use crate::state::Slot;
@@ -67,7 +66,7 @@ impl Integrity {
     // ---- The scrub ------------------------------------------------------------------------------
 
     /// Starts the next step of verifying the checksums of the checkpoint's files, when it is due.
-    pub(super) fn scrub_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn scrub_if_due(&mut self, shared: &mut Shared) {
         if self.scrub_at <= shared.now {
             self.scrub_at = Time::NEVER;
             shared.push(Job::Checkpoint(CheckpointJob::Scrub));
@@ -96,32 +95,32 @@ impl Integrity {
 
     /// Repairs damaged data of the state machine with the peers' responses to its repair requests.
     /// Returns whether anything was repaired.
-    pub(super) fn repair<M: StateMachine>(&mut self, slot: &mut Slot<M>) -> bool {
+    pub(super) fn repair(&mut self, slot: &mut Slot) -> bool {
         self.repairs.use_responses(slot)
     }
 
-    pub(super) fn request_repair_if_due<M: StateMachine>(
+    pub(super) fn request_repair_if_due(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         has_progressed: bool,
     ) {
         self.repairs.request_if_due(shared, slot, has_progressed);
     }
 
-    pub(super) fn on_repair_request<M: StateMachine>(
+    pub(super) fn on_repair_request(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &mut Slot<M>,
+        shared: &mut Shared,
+        slot: &mut Slot,
         from: NodeId,
         request: Bytes,
     ) {
         self.repairs.on_request(shared, slot, from, request);
     }
 
-    pub(super) fn on_repair_served<M: StateMachine>(
+    pub(super) fn on_repair_served(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         to: NodeId,
         response: Option<Bytes>,
     ) {
@@ -136,9 +135,9 @@ impl Integrity {
 
     /// Records this member's state hash after the entry at `index`, and reports it to the leader
     /// for comparison with the other members' hashes.
-    pub(super) fn note_state_hash<M: StateMachine>(
+    pub(super) fn note_state_hash(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         index: Index,
         hash: u64,
@@ -146,9 +145,9 @@ impl Integrity {
         self.consistency_check.note_state(shared, cluster, index.0, hash);
     }
 
-    pub(super) fn on_state_hash<M: StateMachine>(
+    pub(super) fn on_state_hash(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         from: NodeId,
         index: u64,
@@ -174,27 +173,18 @@ impl Integrity {
     }
 
     /// Whether this member's log was matched against that of `leader`, in `term`.
-    pub(super) fn has_matched<M: StateMachine>(
-        &self,
-        shared: &Shared<M>,
-        term: Term,
-        leader: NodeId,
-    ) -> bool {
+    pub(super) fn has_matched(&self, shared: &Shared, term: Term, leader: NodeId) -> bool {
         !shared.options.detect_forks || self.log_check.has_matched(term, leader)
     }
 
-    pub(super) fn match_log<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        cluster: &ClusterState,
-    ) {
+    pub(super) fn match_log(&mut self, shared: &mut Shared, cluster: &ClusterState) {
         self.log_check.request_if_due(shared, cluster);
     }
 
     /// Handles a message that matches two logs. After an error the member must stop permanently.
-    pub(super) fn on_log_match<M: StateMachine>(
+    pub(super) fn on_log_match(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         from: NodeId,
         message: LogMatch,

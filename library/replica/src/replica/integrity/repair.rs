@@ -12,7 +12,6 @@ use tenure_raft::{Node, NodeId, Time};
 
 use crate::checkpoint::job::CheckpointJob;
 use crate::job::Job;
-use crate::machine::StateMachine;
 use crate::message::{PeerMessage, Repair};
 use crate::replica::shared::Shared;
 use crate::state::Slot;
@@ -62,7 +61,7 @@ impl Repairs {
 
     /// Passes the peers' responses to repair requests to the state machine, unless a worker has the
     /// state. Returns whether that has repaired anything.
-    pub(super) fn use_responses<M: StateMachine>(&mut self, slot: &mut Slot<M>) -> bool {
+    pub(super) fn use_responses(&mut self, slot: &mut Slot) -> bool {
         let Some(state) = slot.state_mut() else { return false };
         let mut is_repaired = false;
         while let Some((_, response)) = self.responses.pop_first() {
@@ -73,10 +72,10 @@ impl Repairs {
 
     /// Sends the state machine's next repair request to all peers, if it has one. Waits between two
     /// requests, unless the repair has progressed.
-    pub(super) fn request_if_due<M: StateMachine>(
+    pub(super) fn request_if_due(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         has_progressed: bool,
     ) {
         if !has_progressed && self.request_at.is_some_and(|at| at > shared.now) {
@@ -97,10 +96,10 @@ impl Repairs {
 
     /// Has the checkpoint worker serve a peer's repair request. The request is dropped if one from
     /// that peer is already being served, or a worker has the state.
-    pub(super) fn on_request<M: StateMachine>(
+    pub(super) fn on_request(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &mut Slot<M>,
+        shared: &mut Shared,
+        slot: &mut Slot,
         from: NodeId,
         request: Bytes,
     ) {
@@ -112,12 +111,7 @@ impl Repairs {
         }
     }
 
-    pub(super) fn on_served<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        to: NodeId,
-        response: Option<Bytes>,
-    ) {
+    pub(super) fn on_served(&mut self, shared: &mut Shared, to: NodeId, response: Option<Bytes>) {
         self.serving.remove(&to);
         let message = PeerMessage::Repair(Repair::Response(response.unwrap_or_default()));
         shared.send(to, message);

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{Configuration, EntryId, Index, Node, NodeId, RoleKind, Time};
 
-use crate::machine::StateMachine;
 use crate::message::{Acknowledged, BackupProgress, PeerMessage};
 use crate::replica::shared::Shared;
 
@@ -43,11 +42,7 @@ impl Acknowledgements {
     }
 
     /// As the leader, broadcasts the last durable index of each member, if the interval has passed.
-    pub(super) fn send_if_due<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        archived: &BackupProgress,
-    ) {
+    pub(super) fn send_if_due(&mut self, shared: &mut Shared, archived: &BackupProgress) {
         if self.next_deadline(shared) > shared.now {
             return;
         }
@@ -65,7 +60,7 @@ impl Acknowledgements {
 
     /// The next time at which the members' acknowledged indexes must be broadcast;
     /// `Time::NEVER` if this member does not lead.
-    pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+    pub(super) fn next_deadline(&self, shared: &Shared) -> Time {
         let interval_us = shared.options.acknowledged_us;
         match self.sent_at {
             _ if shared.node.role() != RoleKind::Leader => Time::NEVER,

@@ -20,7 +20,6 @@ use crate::failure_detector::FailureDetector;
 use crate::identity::{
     GrantedClaim, Hello, History, IdentityFault, Mismatch, OwnData, Pin, Verdict, judge,
 };
-use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::message::{BackupProgress, PeerMessage};
 use crate::{MemberInfo, MemberRecord, Options};
@@ -69,13 +68,13 @@ impl Peers {
 
     /// The next time at which this member, as the leader, may have to broadcast the acknowledged
     /// indexes or, as a follower, will doubt or suspect a silent leader.
-    pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+    pub(super) fn next_deadline(&self, shared: &Shared) -> Time {
         let detector = self.failure_detector.as_ref();
         let suspicion = detector.map_or(Time::NEVER, |it| it.deadline().min(it.doubt_deadline()));
         self.acknowledgements.next_deadline(shared).min(suspicion)
     }
 
-    pub(super) fn check_invariants<M: StateMachine>(&self, shared: &Shared<M>, has_halted: bool) {
+    pub(super) fn check_invariants(&self, shared: &Shared, has_halted: bool) {
         let record = self.record();
         assert_eq!(record.identity, shared.identity, "the record is that of this start");
         assert!(
@@ -92,12 +91,7 @@ impl Peers {
     // ---- The handshake --------------------------------------------------------------------------
 
     /// Returns this member's handshake message for a connection with `to`, in either direction.
-    pub(super) fn hello<M: StateMachine>(
-        &self,
-        shared: &Shared<M>,
-        cluster: &ClusterState,
-        to: NodeId,
-    ) -> Hello {
+    pub(super) fn hello(&self, shared: &Shared, cluster: &ClusterState, to: NodeId) -> Hello {
         let record = self.record();
         Hello {
             cluster_id: shared.identity.cluster_id,
@@ -117,9 +111,9 @@ impl Peers {
 
     /// Decides whether to accept a peer, given its handshake message. After [`Verdict::Stop`], the
     /// caller must [store the fault](Self::store_fault) and halt.
-    pub(super) fn on_hello<M: StateMachine>(
+    pub(super) fn on_hello(
         &mut self,
-        shared: &Shared<M>,
+        shared: &Shared,
         cluster: &ClusterState,
         peer: &Hello,
         was_dialed: bool,
@@ -215,7 +209,7 @@ impl Peers {
         self.start.bootstrap_deadline()
     }
 
-    pub(super) fn end_bootstrap_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn end_bootstrap_if_due(&mut self, shared: &mut Shared) {
         self.start.end_bootstrap_if_due(shared);
     }
 
@@ -227,11 +221,7 @@ impl Peers {
 
     /// Copies the history id from the applied state to the member's persistent metadata
     /// (`MemberRecord`), and queues a job that saves the metadata if it has changed.
-    pub(super) fn maintain_record<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        cluster: &ClusterState,
-    ) {
+    pub(super) fn maintain_record(&mut self, shared: &mut Shared, cluster: &ClusterState) {
         let History { id, initial_state, .. } = self.record().history;
         if cluster.history_id.is_some() && cluster.history_id != id {
             self.keeper
@@ -242,7 +232,7 @@ impl Peers {
 
     /// Copies the peers' acknowledged indexes into the `MemberRecord`, and queues a job that saves
     /// the record if it has changed, even if an earlier job is in flight.
-    pub(super) fn save_record<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn save_record(&mut self, shared: &mut Shared) {
         self.update_pins(&shared.node);
         self.keeper.save_now(shared);
     }
@@ -254,11 +244,7 @@ impl Peers {
     /// Saves the reason why the data directory is invalid in the member's persistent metadata, so
     /// that this member never starts again. Returns the reason with which the member must halt.
     #[must_use]
-    pub(super) fn store_fault<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        fault: IdentityFault,
-    ) -> Halt {
+    pub(super) fn store_fault(&mut self, shared: &mut Shared, fault: IdentityFault) -> Halt {
         self.keeper.set_fault(fault.clone());
         self.save_record(shared);
         Halt::Identity(fault)
@@ -270,11 +256,7 @@ impl Peers {
         self.acknowledgements.acknowledged_by(node, member)
     }
 
-    pub(super) fn send_acknowledged<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        archived: &BackupProgress,
-    ) {
+    pub(super) fn send_acknowledged(&mut self, shared: &mut Shared, archived: &BackupProgress) {
         self.acknowledgements.send_if_due(shared, archived);
     }
 
@@ -282,9 +264,9 @@ impl Peers {
     /// current term. If this member's own log is shorter than reported, stores that fault, and
     /// returns the reason to halt.
     #[must_use]
-    pub(super) fn on_acknowledged<M: StateMachine>(
+    pub(super) fn on_acknowledged(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         leader: NodeId,
         members: &[(NodeId, Index)],
     ) -> Option<Halt> {
@@ -404,7 +386,7 @@ fn log_lacks(node: &Node, cluster: &ClusterState, entry: EntryId) -> bool {
     entry.index > node.log().last_index() || term.is_some_and(|term| term != entry.term)
 }
 
-fn has_committed_own_removal<M: StateMachine>(shared: &Shared<M>, cluster: &ClusterState) -> bool {
+fn has_committed_own_removal(shared: &Shared, cluster: &ClusterState) -> bool {
     let id = shared.identity.member_id;
     let log = shared.node.log();
     shared.is_removed(cluster)

@@ -7,7 +7,6 @@ use tenure_raft::{EntryId, Node, NodeId};
 use crate::MemberRecord;
 use crate::identity::{Hello, History, IdentityFault, Pin};
 use crate::job::Job;
-use crate::machine::StateMachine;
 use crate::replica::shared::Shared;
 
 /// The number of peers in the `MemberRecord` at which it forgets those that are no longer members.
@@ -98,7 +97,7 @@ impl RecordKeeper {
 
     /// Queues a job that saves the member's persistent metadata, if it has changed and no such job
     /// is in flight.
-    pub(super) fn save_when_idle<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn save_when_idle(&mut self, shared: &mut Shared) {
         if self.saving.is_none() && self.unsaved.is_some() {
             self.saving = self.unsaved.take();
             shared.push(Job::SaveRecord(Box::new(self.record.clone())));
@@ -107,7 +106,7 @@ impl RecordKeeper {
 
     /// Queues a job that saves the member's persistent metadata if it has changed, even if another
     /// such job is in flight.
-    pub(super) fn save_now<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn save_now(&mut self, shared: &mut Shared) {
         if self.unsaved.take().is_some() {
             shared.push(Job::SaveRecord(Box::new(self.record.clone())));
         }

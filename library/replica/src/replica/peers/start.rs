@@ -11,7 +11,6 @@ use tenure_raft::{EntryId, Index, Message, Node, NodeId, Restored, Time};
 
 use crate::Options;
 use crate::identity::is_first;
-use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 use crate::replica::shared::Shared;
 
@@ -99,7 +98,7 @@ impl StartState {
 
     /// Ends the wait for the other initial members of a new cluster if it is due. The election
     /// timeout begins only then.
-    pub(super) fn end_bootstrap_if_due<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn end_bootstrap_if_due(&mut self, shared: &mut Shared) {
         if self.bootstrap.take_if(|bootstrap| bootstrap.deadline() <= shared.now).is_some() {
             shared.node.restart_election_timer(shared.now);
         }
@@ -177,8 +176,14 @@ mod tests {
 
         let deadline = start.bootstrap_deadline().expect("a founder waits");
         let identity = Identity { cluster_id: 1, member_id: id, directory_id: 1, incarnation: 1 };
-        let mut shared =
-            Shared::<Text>::new(identity, options, std::sync::Arc::default(), node, deadline);
+        let mut shared = Shared::new(
+            identity,
+            options,
+            crate::MachineType::of::<Text>(),
+            std::sync::Arc::default(),
+            node,
+            deadline,
+        );
         start.end_bootstrap_if_due(&mut shared);
         assert_eq!(start.bootstrap_deadline(), None);
         shared.node

@@ -4,16 +4,15 @@ use tenure_raft::{Node, NodeId};
 
 use super::Placement;
 use crate::job::Job;
-use crate::machine::StateMachine;
 use crate::placement::types::{AutomaticTransfer, Impediment, TransferReason};
 use crate::replica::shared::Shared;
 
 impl Placement {
     /// Handles a reason why this member should not lead. Returns whether a transfer has begun.
     /// `is_hub` says that some voters reach this leader, but not each other.
-    pub(in crate::replica) fn on_impediment<M: StateMachine>(
+    pub(in crate::replica) fn on_impediment(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         impediment: Impediment,
         is_hub: bool,
     ) -> bool {

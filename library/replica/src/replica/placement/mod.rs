@@ -14,7 +14,6 @@ use crate::health::bandwidth::MIN_TEST_BYTES;
 use crate::health::report::ProbeId;
 use crate::health::view::View;
 use crate::job::Job;
-use crate::machine::StateMachine;
 use crate::placement::policy::{MEMORY_TIMEOUTS, Policy};
 use crate::placement::standings::Standings;
 use crate::placement::types::{
@@ -87,7 +86,7 @@ impl Placement {
         }
     }
 
-    pub(super) fn next_deadline<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+    pub(super) fn next_deadline(&self, shared: &Shared) -> Time {
         let transfer = self.transfer.filter(|_| self.awaits_successor(shared));
         transfer.map_or(Time::NEVER, |(_, until)| until)
     }
@@ -107,11 +106,7 @@ impl Placement {
     // ---- Decisions ------------------------------------------------------------------------------
 
     /// As the leader, decides from one round's view whether to give way.
-    pub(super) fn decide<M: StateMachine>(
-        &mut self,
-        shared: &Shared<M>,
-        view: &View<'_>,
-    ) -> Option<Decision> {
+    pub(super) fn decide(&mut self, shared: &Shared, view: &View<'_>) -> Option<Decision> {
         let Shared { node, now, options, .. } = shared;
         self.may_be_stalled = view.stalled_us() >= options.raft.election_timeout_us;
         self.is_disk_slow = view.running_write_us >= options.raft.election_timeout_us / 2;
@@ -182,7 +177,7 @@ impl Placement {
     // ---- Transfers ------------------------------------------------------------------------------
 
     /// Carries out a decision.
-    pub(super) fn give_way<M: StateMachine>(&mut self, shared: &mut Shared<M>, decision: Decision) {
+    pub(super) fn give_way(&mut self, shared: &mut Shared, decision: Decision) {
         let Decision { transfer, queueing_us } = decision;
         let AutomaticTransfer { target, reason, .. } = transfer;
         let now = shared.now;
@@ -201,9 +196,9 @@ impl Placement {
 
     /// Carries out an explicit request to transfer leadership to `target`, or with `None` to the
     /// voter that can take over soonest. Returns whether the peers should be told at once.
-    pub(super) fn on_transfer_request<M: StateMachine>(
+    pub(super) fn on_transfer_request(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         target: Option<NodeId>,
     ) -> Result<bool, TransferError> {
         match target.or_else(|| shared.node.best_successor(shared.now)) {
@@ -226,9 +221,9 @@ impl Placement {
         }
     }
 
-    fn announce<M: StateMachine>(
+    fn announce(
         &mut self,
-        shared: &Shared<M>,
+        shared: &Shared,
         target: NodeId,
         reason: Option<TransferReason>,
         queueing_us: u64,
@@ -246,9 +241,9 @@ impl Placement {
         self.announced.filter(|&(_, until)| now < until).map(|(notice, _)| notice)
     }
 
-    pub(super) fn on_notice<M: StateMachine>(
+    pub(super) fn on_notice(
         &mut self,
-        shared: &Shared<M>,
+        shared: &Shared,
         from: NodeId,
         id: ProbeId,
         notice: TransferNotice,
@@ -265,7 +260,7 @@ impl Placement {
 
     /// Tells the policy why this member leads, once it has both the leadership and the previous
     /// leader's notice. They can arrive in either order.
-    fn adopt_notice<M: StateMachine>(&mut self, shared: &Shared<M>) {
+    fn adopt_notice(&mut self, shared: &Shared) {
         for (_, notice) in self.notices.values() {
             if notice.target == shared.node.id() && self.previous_term == Some(notice.term) {
                 self.previous_term = None;
@@ -278,7 +273,7 @@ impl Placement {
         }
     }
 
-    pub(super) fn on_event<M: StateMachine>(&mut self, shared: &Shared<M>, event: &Event) {
+    pub(super) fn on_event(&mut self, shared: &Shared, event: &Event) {
         match event {
             Event::BecameLeader { term, last } => {
                 self.transfer = None;
@@ -308,11 +303,7 @@ impl Placement {
     }
 
     /// Observes a message before Raft handles it, to notice a transfer.
-    pub(super) fn on_raft_message<M: StateMachine>(
-        &mut self,
-        shared: &Shared<M>,
-        envelope: &Envelope,
-    ) {
+    pub(super) fn on_raft_message(&mut self, shared: &Shared, envelope: &Envelope) {
         let is_transfer = match envelope.message {
             Message::TimeoutNow => envelope.term == shared.node.current_term(),
             Message::RequestVote { leadership_transfer, .. } => {
@@ -325,7 +316,7 @@ impl Placement {
         }
     }
 
-    fn begin_transfer<M: StateMachine>(&mut self, shared: &Shared<M>) {
+    fn begin_transfer(&mut self, shared: &Shared) {
         let until = shared.now.after(shared.options.raft.election_timeout_us);
         self.transfer = self.transfer.max(Some((shared.node.current_term(), until)));
     }
@@ -335,7 +326,7 @@ impl Placement {
     }
 
     /// Whether no leader is known only because a transfer is in progress.
-    pub(super) fn awaits_successor<M: StateMachine>(&self, shared: &Shared<M>) -> bool {
+    pub(super) fn awaits_successor(&self, shared: &Shared) -> bool {
         self.is_transferring(shared.now) && shared.node.leader_id().is_none()
     }
 }

@@ -16,7 +16,7 @@ use tenure_raft::quorum::quorum_value;
 use tenure_raft::{Configuration, Envelope, Message, NodeId, Quorum, RoleKind, Term, Time};
 
 use crate::FeatureLevel;
-use crate::machine::StateMachine;
+use crate::machine::Command;
 use crate::message::{ExtendTimers, ExtendTimersReply, PeerMessage};
 use crate::proposal::command::{self, Body, Conditions};
 use crate::record::encode_configuration;
@@ -69,17 +69,20 @@ impl Extensions {
 
     /// Sends a command that postpones timers of the state machine to all voters. An earlier request
     /// that is still pending fails.
-    pub(super) fn extend_timers<M: StateMachine>(
+    pub(super) fn extend_timers(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         allowed_level: FeatureLevel,
         request: RequestId,
-        command: &M::Command,
+        command: &dyn Command,
     ) {
         self.fail_extension(shared);
-        let Some(command) =
-            command::encode::<M>(shared.own_proposal(), command, Conditions::default())
-        else {
+        let Some(command) = command::encode(
+            shared.machine_type,
+            shared.own_proposal(),
+            command,
+            Conditions::default(),
+        ) else {
             shared.reply(request, Reply::Read(Err(Failure::Undecodable)));
             return;
         };
@@ -96,9 +99,9 @@ impl Extensions {
         }
     }
 
-    pub(super) fn on_extend_timers<M: StateMachine>(
+    pub(super) fn on_extend_timers(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         allowed_level: FeatureLevel,
         from: NodeId,
         message: ExtendTimers,
@@ -110,17 +113,17 @@ impl Extensions {
 
     /// Returns this member's response to a request to extend timers. A leader first appends the
     /// command, and returns `None` if it cannot.
-    fn take_extension<M: StateMachine>(
+    fn take_extension(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         allowed_level: FeatureLevel,
         message: ExtendTimers,
     ) -> Option<ExtendTimersReply> {
         let ExtendTimers { incarnation, number, command } = message;
         if shared.node.role() == RoleKind::Leader {
-            let decoded = command::decode::<M>(&command, allowed_level);
+            let decoded = command::decode(shared.machine_type, &command, allowed_level);
             let is_valid = match decoded {
-                Ok((id, Body::Machine(it))) => id.attempt == 0 && M::is_valid(&it),
+                Ok((id, Body::Machine(it))) => id.attempt == 0 && it.erased().is_valid(),
                 Ok((_, Body::Cluster(_))) | Err(_) => false,
             };
             is_valid.then(|| shared.node.propose(shared.now, command).ok())??;
@@ -143,9 +146,9 @@ impl Extensions {
         })
     }
 
-    pub(super) fn on_extension_reply<M: StateMachine>(
+    pub(super) fn on_extension_reply(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         from: NodeId,
         reply: ExtendTimersReply,
     ) {
@@ -182,13 +185,13 @@ impl Extensions {
     }
 
     /// Fails the pending request if it has timed out.
-    pub(super) fn expire<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn expire(&mut self, shared: &mut Shared) {
         if self.next_deadline() <= shared.now {
             self.fail_extension(shared);
         }
     }
 
-    fn fail_extension<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    fn fail_extension(&mut self, shared: &mut Shared) {
         if let Some(Pending { request, .. }) = self.pending.take() {
             shared.reply(request, Reply::Read(Err(Failure::TimedOut)));
         }

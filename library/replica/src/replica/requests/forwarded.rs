@@ -6,12 +6,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tenure_raft::{Node, NodeId, ProposeError, RoleKind, Term};
+use tenure_raft::{NodeId, ProposeError, RoleKind, Term};
 
 use crate::FeatureLevel;
 use crate::apply::Outcome;
 use crate::disk_space::DiskSpace;
-use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterCommand;
 use crate::message::{
     Forward, ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
@@ -45,15 +44,11 @@ impl ForwardedWrites {
     }
 
     /// Sends the output of an applied entry back, if that was an urgent forwarded write.
-    pub(super) fn on_applied<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        outcome: &Outcome<M::Output>,
-    ) {
+    pub(super) fn on_applied(&mut self, shared: &mut Shared, outcome: &Outcome) {
         if let Some(proposal) = outcome.proposal
             && self.urgent.remove(&proposal)
             && let Some(Ok(output)) = &outcome.output
-            && let Some(output) = M::encode_urgent_output(output)
+            && let Some(output) = output.encode_urgent()
         {
             let ProposalId { member, incarnation, attempt } = proposal;
             let applied = ForwardApplied { incarnation, attempt, index: outcome.id.index, output };
@@ -62,9 +57,9 @@ impl ForwardedWrites {
     }
 
     /// Handles writes that a peer has forwarded to this member as the leader of a term.
-    pub(super) fn on_forward<M: StateMachine>(
+    pub(super) fn on_forward(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         space: &DiskSpace,
         allowed_level: FeatureLevel,
         from: NodeId,
@@ -101,9 +96,9 @@ impl ForwardedWrites {
 
     /// Appends a forwarded write to the log, unless it is a duplicate. Returns the reason if the
     /// write is rejected. A duplicate always has the same outcome as the original.
-    fn take_forwarded<M: StateMachine>(
+    fn take_forwarded(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         space: &DiskSpace,
         allowed_level: FeatureLevel,
         proposal: ProposalId,
@@ -119,9 +114,7 @@ impl ForwardedWrites {
         if !self.dedup.has_space(member, shared.options.max_requests) {
             return None;
         }
-        if leads
-            && let Some(why) = validate_forwarded::<M>(&shared.node, space, allowed_level, &command)
-        {
+        if leads && let Some(why) = validate_forwarded(shared, space, allowed_level, &command) {
             self.dedup.refuse(member, attempt, why);
             return Some(why);
         }
@@ -144,9 +137,9 @@ impl ForwardedWrites {
 
     /// Handles a follower's query about its forwarded writes: responds with those that this leader
     /// has not received, and those that it has rejected.
-    pub(super) fn on_forward_probe<M: StateMachine>(
+    pub(super) fn on_forward_probe(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         from: NodeId,
         probe: ForwardProbe,
     ) {
@@ -184,30 +177,34 @@ impl ForwardedWrites {
 
 /// Validates a forwarded command, and returns the reason if the leader must reject it. The sender
 /// has validated it too, but may run another release or have other limits.
-fn validate_forwarded<M: StateMachine>(
-    node: &Node,
+fn validate_forwarded(
+    shared: &Shared,
     space: &DiskSpace,
     allowed_level: FeatureLevel,
     command: &Bytes,
 ) -> Option<ForwardRefusal> {
-    match command::decode::<M>(command, allowed_level) {
-        Ok((_, Body::Machine(decoded))) if M::is_valid(&decoded) => {
+    match command::decode(shared.machine_type, command, allowed_level) {
+        Ok((_, Body::Machine(decoded))) if decoded.erased().is_valid() => {
             // A command with a `without_space` substitute is accepted: the sender knows of full
             // disks too, and has already substituted it if necessary (`take_write`).
-            let is_refused = M::needs_space(&decoded)
-                && space.refuses_puts(node)
-                && M::without_space(&decoded).is_none();
+            let is_refused = decoded.erased().needs_space()
+                && space.refuses_puts(&shared.node)
+                && decoded.erased().without_space().is_none();
             is_refused.then_some(ForwardRefusal::NoSpace)
         }
-        Ok((_, Body::Cluster(ClusterCommand::CloseSession(_)))) if M::SESSIONS.is_enabled() => None,
+        Ok((_, Body::Cluster(ClusterCommand::CloseSession(_))))
+            if shared.machine_type.has_sessions() =>
+        {
+            None
+        }
         Ok(_) | Err(_) => Some(ForwardRefusal::Unsupported),
     }
 }
 
 /// Tells the member `to` which of its forwarded writes were rejected, with one message for each
 /// reason.
-fn refuse_forwards<M: StateMachine>(
-    shared: &mut Shared<M>,
+fn refuse_forwards(
+    shared: &mut Shared,
     to: NodeId,
     term: Term,
     incarnation: u64,

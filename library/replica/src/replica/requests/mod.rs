@@ -23,7 +23,7 @@ use super::proposal_rules::ProposalRules;
 use super::shared::Shared;
 use crate::apply::Outcome;
 use crate::disk_space::DiskSpace;
-use crate::machine::StateMachine;
+use crate::machine::{AnyMachine, Command};
 use crate::membership::cluster_state::ClusterState;
 use crate::message::{
     ExtendTimers, ExtendTimersReply, Forward, ForwardApplied, ForwardMissing, ForwardProbe,
@@ -83,12 +83,7 @@ impl Requests {
         self.reads.check_invariants();
     }
 
-    pub(super) fn next_deadline<M: StateMachine>(
-        &self,
-        shared: &Shared<M>,
-        slot: &Slot<M>,
-        rules: ProposalRules,
-    ) -> Time {
+    pub(super) fn next_deadline(&self, shared: &Shared, slot: &Slot, rules: ProposalRules) -> Time {
         let deadlines = [
             self.writes.next_deadline(&shared.node, &shared.options, rules),
             self.reads.next_deadline(),
@@ -102,11 +97,7 @@ impl Requests {
     /// Fails the writes and reads that have timed out. A read for which `is_change` returns true
     /// gets no response here: it is the first step of a membership change, which times out
     /// separately.
-    pub(super) fn expire<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        is_change: impl Fn(RequestId) -> bool,
-    ) {
+    pub(super) fn expire(&mut self, shared: &mut Shared, is_change: impl Fn(RequestId) -> bool) {
         self.writes.expire(shared);
         for request in self.reads.expire(shared.now) {
             if is_change(request) {
@@ -124,9 +115,9 @@ impl Requests {
     // ---- Writes of this member's clients --------------------------------------------------------
 
     /// Accepts or rejects a client's write, and returns the id of its request.
-    pub(super) fn propose<M: StateMachine>(
+    pub(super) fn propose(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         rules: ProposalRules,
         write: EncodedWrite,
@@ -149,37 +140,29 @@ impl Requests {
     }
 
     /// Appends the waiting writes, or forwards them to the leader.
-    pub(super) fn offer_writes<M: StateMachine>(
+    pub(super) fn offer_writes(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         rules: ProposalRules,
     ) {
         self.writes.offer_writes(shared, cluster, rules);
     }
 
-    pub(super) fn on_forward_missing<M: StateMachine>(
+    pub(super) fn on_forward_missing(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         from: NodeId,
         lacked: &ForwardMissing,
     ) {
         self.writes.on_forward_missing(shared, from, lacked);
     }
 
-    pub(super) fn on_forward_refused<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        refused: &ForwardRefused,
-    ) {
+    pub(super) fn on_forward_refused(&mut self, shared: &mut Shared, refused: &ForwardRefused) {
         self.writes.on_forward_refused(shared, refused);
     }
 
-    pub(super) fn on_forward_not_sent<M: StateMachine>(
-        &mut self,
-        shared: &Shared<M>,
-        forward: &Forward,
-    ) {
+    pub(super) fn on_forward_not_sent(&mut self, shared: &Shared, forward: &Forward) {
         self.writes.on_forward_not_sent(shared, forward);
     }
 
@@ -197,19 +180,15 @@ impl Requests {
         self.writes.awaits(proposal) || self.forwarded.awaits(proposal)
     }
 
-    pub(super) fn on_applied<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        outcome: Outcome<M::Output>,
-    ) {
+    pub(super) fn on_applied(&mut self, shared: &mut Shared, outcome: Outcome) {
         self.forwarded.on_applied(shared, &outcome);
         self.writes.on_applied(shared, outcome);
     }
 
-    pub(super) fn on_forward_applied<M: StateMachine>(
+    pub(super) fn on_forward_applied(
         &mut self,
-        shared: &mut Shared<M>,
-        machine: &M,
+        shared: &mut Shared,
+        machine: &AnyMachine,
         level: FeatureLevel,
         applied: &ForwardApplied,
     ) {
@@ -217,19 +196,15 @@ impl Requests {
     }
 
     /// Records that a snapshot, whose last entry has `term`, has replaced the state.
-    pub(super) fn on_state_replaced<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        term: Term,
-    ) {
+    pub(super) fn on_state_replaced(&mut self, shared: &mut Shared, term: Term) {
         self.writes.on_state_replaced(shared, term);
     }
 
     // ---- Writes that other members forward ------------------------------------------------------
 
-    pub(super) fn on_forward<M: StateMachine>(
+    pub(super) fn on_forward(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         space: &DiskSpace,
         allowed_level: FeatureLevel,
         from: NodeId,
@@ -238,9 +213,9 @@ impl Requests {
         self.forwarded.on_forward(shared, space, allowed_level, from, forward);
     }
 
-    pub(super) fn on_forward_probe<M: StateMachine>(
+    pub(super) fn on_forward_probe(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         from: NodeId,
         probe: ForwardProbe,
     ) {
@@ -259,12 +234,12 @@ impl Requests {
         self.reads.len() < options.max_requests
     }
 
-    pub(super) fn add_read<M: StateMachine>(&mut self, shared: &Shared<M>, request: RequestId) {
+    pub(super) fn add_read(&mut self, shared: &Shared, request: RequestId) {
         self.reads.insert(shared.now.after(shared.options.request_timeout_us), request);
     }
 
     /// Requests a read index for the waiting reads, if that is due.
-    pub(super) fn ask_for_reads<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn ask_for_reads(&mut self, shared: &mut Shared) {
         if self.reads.next_request_at(&shared.options) <= shared.now
             && let Ok(read) = shared.node.read_index(shared.now)
         {
@@ -274,7 +249,7 @@ impl Requests {
 
     /// The time at which the next read index request is due. Returns `Time::NEVER` if it is already
     /// due: Raft has then rejected the request, and it is retried after the next input.
-    fn next_read_request<M: StateMachine>(&self, shared: &Shared<M>) -> Time {
+    fn next_read_request(&self, shared: &Shared) -> Time {
         let due = self.reads.next_request_at(&shared.options);
         if due > shared.now { due } else { Time::NEVER }
     }
@@ -296,27 +271,27 @@ impl Requests {
 
     /// As the leader, proposes the command for the state machine's expired timer, or an empty entry
     /// that records the time, if either is due. Returns whether it did.
-    pub(super) fn run_timers<M: StateMachine>(
+    pub(super) fn run_timers(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         rules: ProposalRules,
     ) -> bool {
         self.timers.run_timers(shared, slot, rules)
     }
 
     /// As the leader, proposes the state machine's `leader_command`. Returns whether it did.
-    pub(super) fn propose_leader_command<M: StateMachine>(
+    pub(super) fn propose_leader_command(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         rules: ProposalRules,
     ) -> bool {
         self.timers.propose_leader_command(shared, slot, rules)
     }
 
     /// Records that commands of other members have been waiting for `wait_us`, which delays timers.
-    pub(super) fn on_remote_wait<M: StateMachine>(&mut self, shared: &Shared<M>, wait_us: u64) {
+    pub(super) fn on_remote_wait(&mut self, shared: &Shared, wait_us: u64) {
         self.timers.grace.record(shared.now, &shared.options.raft, wait_us);
     }
 
@@ -333,20 +308,20 @@ impl Requests {
 
     /// Sends a command that postpones timers of the state machine to all voters, and returns the id
     /// of the request.
-    pub(super) fn extend_timers<M: StateMachine>(
+    pub(super) fn extend_timers(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         allowed_level: FeatureLevel,
-        command: &M::Command,
+        command: &dyn Command,
     ) -> RequestId {
         let request = self.next_request();
         self.extensions.extend_timers(shared, allowed_level, request, command);
         request
     }
 
-    pub(super) fn on_extend_timers<M: StateMachine>(
+    pub(super) fn on_extend_timers(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         allowed_level: FeatureLevel,
         from: NodeId,
         message: ExtendTimers,
@@ -354,9 +329,9 @@ impl Requests {
         self.extensions.on_extend_timers(shared, allowed_level, from, message);
     }
 
-    pub(super) fn on_extension_reply<M: StateMachine>(
+    pub(super) fn on_extension_reply(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         from: NodeId,
         reply: ExtendTimersReply,
     ) {
@@ -368,7 +343,7 @@ impl Requests {
         self.extensions.assume_vote(term);
     }
 
-    pub(super) fn expire_extension<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn expire_extension(&mut self, shared: &mut Shared) {
         self.extensions.expire(shared);
     }
 

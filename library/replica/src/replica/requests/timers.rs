@@ -12,7 +12,7 @@
 use tenure_raft::{ClusterTime, EntryId, Node, RoleKind, Term, Time};
 
 use super::grace::GracePeriod;
-use crate::machine::StateMachine;
+use crate::machine::Command;
 use crate::membership::cluster_state::ClusterState;
 use crate::proposal::command::{self, Conditions};
 use crate::replica::proposal_rules::ProposalRules;
@@ -54,10 +54,10 @@ enum Due {
 impl Timers {
     /// As the leader, proposes the command for an expired timer, or an empty entry with the current
     /// time, if either is due. Returns whether an entry was appended.
-    pub(super) fn run_timers<M: StateMachine>(
+    pub(super) fn run_timers(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         rules: ProposalRules,
     ) -> bool {
         let node = &shared.node;
@@ -72,8 +72,9 @@ impl Timers {
                 self.delay_us = Some(now.0 - at_us);
                 let due = ClusterTime(now.0 - self.grace.length_us());
                 let command = slot.machine().and_then(|machine| machine.on_timer(due));
-                let proposed = command
-                    .and_then(|command| propose_own(shared, slot.cluster(), rules, &command));
+                let proposed = command.and_then(|command| {
+                    propose_own(shared, slot.cluster(), rules, command.erased())
+                });
                 proposed.map(|entry| self.proposed = entry).is_some()
             }
             Some((at_us, Due::Clock)) if at_us <= now.0 => {
@@ -92,11 +93,7 @@ impl Timers {
     }
 
     /// The next time at which [`Self::run_timers`] has an entry to propose.
-    pub(super) fn next_deadline<M: StateMachine>(
-        &self,
-        shared: &Shared<M>,
-        slot: &Slot<M>,
-    ) -> Time {
+    pub(super) fn next_deadline(&self, shared: &Shared, slot: &Slot) -> Time {
         let Some((at_us, _)) = self.timer_due(&shared.node, slot) else { return Time::NEVER };
         shared.now.after(at_us.saturating_sub(shared.cluster_time().0)).max(self.not_before)
     }
@@ -104,7 +101,7 @@ impl Timers {
     /// Returns when the next entry for the state machine's timer is due, in microseconds of cluster
     /// time, and the kind of that entry. Returns `None` if the cluster time does not advance at
     /// this member, or no timer is set.
-    fn timer_due<M: StateMachine>(&self, node: &Node, slot: &Slot<M>) -> Option<(u64, Due)> {
+    fn timer_due(&self, node: &Node, slot: &Slot) -> Option<(u64, Due)> {
         if !node.is_clock_running() {
             return None;
         }
@@ -121,10 +118,10 @@ impl Timers {
 
     /// As the leader, proposes the state machine's `leader_command`. Returns whether an entry was
     /// appended.
-    pub(super) fn propose_leader_command<M: StateMachine>(
+    pub(super) fn propose_leader_command(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         rules: ProposalRules,
     ) -> bool {
         let term = shared.node.current_term();
@@ -140,7 +137,7 @@ impl Timers {
         // Until an entry of this term is applied, the cluster's feature level may not be known.
         let is_settled = log.term_at(log.last_applied()) == Some(term);
         is_settled
-            && propose_own(shared, slot.cluster(), rules, &command)
+            && propose_own(shared, slot.cluster(), rules, command.erased())
                 .map(|_| self.leader_command_in = term)
                 .is_some()
     }
@@ -148,16 +145,21 @@ impl Timers {
 
 /// As the leader, proposes a state machine command that no client waits for. Returns the id of its
 /// entry, or `None` if it was not appended.
-fn propose_own<M: StateMachine>(
-    shared: &mut Shared<M>,
+fn propose_own(
+    shared: &mut Shared,
     cluster: &ClusterState,
     rules: ProposalRules,
-    command: &M::Command,
+    command: &dyn Command,
 ) -> Option<EntryId> {
     if !rules.knows_level || rules.is_settling {
         return None;
     }
-    let command = command::encode::<M>(shared.own_proposal(), command, Conditions::default())?;
+    let command = command::encode(
+        shared.machine_type,
+        shared.own_proposal(),
+        command,
+        Conditions::default(),
+    )?;
     let command = rules.fit_to_level(shared, cluster, command).ok()?;
     shared.node.propose(shared.now, command).ok()
 }

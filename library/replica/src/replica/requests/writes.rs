@@ -10,7 +10,7 @@ use tenure_raft::{Node, NodeId, ProposeError, Term, Time};
 
 use crate::apply::Outcome;
 use crate::job::Job;
-use crate::machine::StateMachine;
+use crate::machine::AnyMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::message::{
     Forward, ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
@@ -84,9 +84,9 @@ impl Writes {
 
     /// Admits a client's write, and adds it to the pending writes. After an error the
     /// write is certainly not executed.
-    pub(super) fn take_write<M: StateMachine>(
+    pub(super) fn take_write(
         &mut self,
-        shared: &Shared<M>,
+        shared: &Shared,
         cluster: &ClusterState,
         rules: ProposalRules,
         request: RequestId,
@@ -97,7 +97,10 @@ impl Writes {
         }
         if write.needs_space && rules.lacks_space {
             let is_allowed = |write: &EncodedWrite| write.level <= rules.allowed_level;
-            write = write.without_space::<M>().filter(is_allowed).ok_or(Failure::NoSpace)?;
+            write = write
+                .without_space(shared.machine_type)
+                .filter(is_allowed)
+                .ok_or(Failure::NoSpace)?;
         }
         if self.pending.len() >= shared.options.max_requests
             || self.pending.bytes() >= MAX_WAITING_BYTES
@@ -137,9 +140,9 @@ impl Writes {
 
     /// Re-encodes the writes that were accepted before the cluster's feature level was known, once
     /// it is. Writes that need a higher level fail.
-    fn fit_early_writes<M: StateMachine>(
+    fn fit_early_writes(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         rules: ProposalRules,
     ) {
@@ -194,9 +197,9 @@ impl Writes {
     /// Submits the waiting writes: appends them if this member leads, and otherwise forwards them
     /// to the leader. A follower also asks the leader whether earlier writes were lost, when that
     /// is due.
-    pub(super) fn offer_writes<M: StateMachine>(
+    pub(super) fn offer_writes(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         rules: ProposalRules,
     ) {
@@ -220,7 +223,7 @@ impl Writes {
         }
     }
 
-    fn append<M: StateMachine>(&mut self, shared: &mut Shared<M>, attempt: &Attempt) {
+    fn append(&mut self, shared: &mut Shared, attempt: &Attempt) {
         match shared.node.propose(shared.now, attempt.command.clone()) {
             Ok(_) => {}
             // The write did not enter the log, so it is certainly not executed, and can be retried.
@@ -237,13 +240,7 @@ impl Writes {
         }
     }
 
-    fn forward<M: StateMachine>(
-        &self,
-        shared: &mut Shared<M>,
-        leader_id: NodeId,
-        term: Term,
-        attempts: Vec<Attempt>,
-    ) {
+    fn forward(&self, shared: &mut Shared, leader_id: NodeId, term: Term, attempts: Vec<Attempt>) {
         let oldest_attempt = self.pending.oldest_attempt();
         let incarnation = shared.identity.incarnation;
         let (urgent, others) = attempts.into_iter().partition(|attempt| attempt.is_urgent);
@@ -256,9 +253,9 @@ impl Writes {
     }
 
     /// Resends the forwarded writes that the leader has reported as missing.
-    pub(super) fn on_forward_missing<M: StateMachine>(
+    pub(super) fn on_forward_missing(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         from: NodeId,
         lacked: &ForwardMissing,
     ) {
@@ -271,11 +268,7 @@ impl Writes {
 
     /// Handles the rejection of forwarded writes, which proves that these copies are in no log and
     /// never will be. A write is retried if the receiver was not the leader, and fails otherwise.
-    pub(super) fn on_forward_refused<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        refused: &ForwardRefused,
-    ) {
+    pub(super) fn on_forward_refused(&mut self, shared: &mut Shared, refused: &ForwardRefused) {
         if refused.incarnation != shared.identity.incarnation {
             return;
         }
@@ -299,11 +292,7 @@ impl Writes {
 
     /// Handles a message with forwarded writes that was certainly not sent, so that the writes are
     /// retried after a delay.
-    pub(super) fn on_forward_not_sent<M: StateMachine>(
-        &mut self,
-        shared: &Shared<M>,
-        forward: &Forward,
-    ) {
+    pub(super) fn on_forward_not_sent(&mut self, shared: &Shared, forward: &Forward) {
         let later = shared.now.after(shared.options.forward_retry_us);
         for proposal in forward.commands.iter().filter_map(command::decode_id) {
             self.pending.not_sent(proposal.attempt, later);
@@ -326,11 +315,7 @@ impl Writes {
     }
 
     /// Responds to the client that waits for an applied entry, if any.
-    pub(super) fn on_applied<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        outcome: Outcome<M::Output>,
-    ) {
+    pub(super) fn on_applied(&mut self, shared: &mut Shared, outcome: Outcome) {
         let Outcome { id, proposal, output, .. } = outcome;
         let request = self.pending.on_applied(shared.now, id.term, proposal);
         // If the request has timed out, its client already has a response.
@@ -340,10 +325,10 @@ impl Writes {
     }
 
     /// Responds to an urgent write with the leader's output, unless it is finished already.
-    pub(super) fn on_forward_applied<M: StateMachine>(
+    pub(super) fn on_forward_applied(
         &mut self,
-        shared: &mut Shared<M>,
-        machine: &M,
+        shared: &mut Shared,
+        machine: &AnyMachine,
         level: FeatureLevel,
         applied: &ForwardApplied,
     ) {
@@ -351,9 +336,10 @@ impl Writes {
         let Some(request) = self.pending.request_of(applied.attempt).filter(|_| is_own) else {
             return;
         };
-        let decoded = self.pending.command(request).map(|it| command::decode::<M>(it, level));
+        let decoded =
+            self.pending.command(request).map(|it| command::decode(shared.machine_type, it, level));
         if let Some(Ok((_, Body::Machine(command)))) = decoded
-            && let Some(output) = machine.decode_urgent_output(&command, &applied.output)
+            && let Some(output) = machine.decode_urgent_output(command.erased(), &applied.output)
         {
             self.pending.remove(request);
             let reply = Reply::Write(Ok(output));
@@ -362,40 +348,26 @@ impl Writes {
     }
 
     /// Fails the writes that an installed snapshot, whose last entry has `term`, may contain.
-    pub(super) fn on_state_replaced<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        term: Term,
-    ) {
+    pub(super) fn on_state_replaced(&mut self, shared: &mut Shared, term: Term) {
         for request in self.pending.on_snapshot_installed(term) {
             shared.reply(request, Reply::Write(Err(Failure::TimedOutLeaderFailed)));
         }
     }
 
     /// Fails the writes that have timed out.
-    pub(super) fn expire<M: StateMachine>(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn expire(&mut self, shared: &mut Shared) {
         for (request, failure) in self.pending.expire(shared.now, shared.node.leader_id().is_some())
         {
             shared.reply(request, Reply::Write(Err(failure)));
         }
     }
 
-    fn fail_write<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        request: RequestId,
-        failure: Failure,
-    ) {
+    fn fail_write(&mut self, shared: &mut Shared, request: RequestId, failure: Failure) {
         self.pending.remove(request);
         shared.reply(request, Reply::Write(Err(failure)));
     }
 
-    fn fail_attempt<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        attempt: u64,
-        failure: Failure,
-    ) {
+    fn fail_attempt(&mut self, shared: &mut Shared, attempt: u64, failure: Failure) {
         if let Some(request) = self.pending.request_of(attempt) {
             self.fail_write(shared, request, failure);
         }

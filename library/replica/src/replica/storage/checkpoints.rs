@@ -11,7 +11,7 @@ use crate::checkpoint::schedule::{CheckpointSchedule, ScheduleInputs};
 use crate::disk_space::DiskSpace;
 use crate::job::Job;
 use crate::machine::schema::Schema;
-use crate::machine::{FileId, Garbage, StateMachine};
+use crate::machine::{FileId, Garbage};
 use crate::message::Repair;
 use crate::replica::shared::Shared;
 use crate::state::{Slot, State};
@@ -19,7 +19,7 @@ use crate::state::{Slot, State};
 /// The state for taking checkpoints: their schedule, and whether an extra checkpoint is needed to
 /// replace damaged files or delete obsolete files.
 #[derive(Clone, Debug)]
-pub(super) struct Checkpoints<M> {
+pub(super) struct Checkpoints {
     schedule: CheckpointSchedule,
     /// Whether checkpoints must wait until the cluster has a feature level. Without the schema of
     /// that level, a snapshot could have fields that older members lack.
@@ -28,7 +28,7 @@ pub(super) struct Checkpoints<M> {
     held: Option<EntryId>,
     /// The copy of the state that the last checkpoint was written from. It is kept until the live
     /// state machine has taken over its data files.
-    saved: Option<Box<State<M>>>,
+    saved: Option<Box<State>>,
     /// Whether another checkpoint is needed to replace damaged files or delete obsolete files.
     needs_checkpoint: bool,
     /// The data files that the application has reported as damaged since the last checkpoint began.
@@ -38,13 +38,13 @@ pub(super) struct Checkpoints<M> {
     ask_at: Option<Time>,
 }
 
-impl<M: StateMachine> Checkpoints<M> {
+impl Checkpoints {
     /// Creates the state for a member whose newest checkpoint contains `state`. `schema` is that of
     /// this release.
-    pub(super) fn new(state: &State<M>, schema: &Schema) -> Self {
+    pub(super) fn new(state: &State, schema: &Schema) -> Self {
         Checkpoints {
             schedule: CheckpointSchedule::new(state.applied_index, state.size_bytes()),
-            needs_feature_level: M::FEATURE_LEVEL > 1 && schema.state.is_known(),
+            needs_feature_level: state.machine_type().feature_level > 1 && schema.state.is_known(),
             held: None,
             saved: None,
             needs_checkpoint: false,
@@ -87,7 +87,7 @@ impl<M: StateMachine> Checkpoints<M> {
         self.schedule.request();
     }
 
-    pub(super) fn is_due(&self, shared: &Shared<M>, slot: &Slot<M>, space: &DiskSpace) -> bool {
+    pub(super) fn is_due(&self, shared: &Shared, slot: &Slot, space: &DiskSpace) -> bool {
         let Some(state) = slot.state() else { return false };
         if self.is_saving() {
             return false;
@@ -114,8 +114,8 @@ impl<M: StateMachine> Checkpoints<M> {
     /// database, whose removal would take too long while the worker has the state.
     pub(super) fn take_checkpoint(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &mut Slot<M>,
+        shared: &mut Shared,
+        slot: &mut Slot,
         copied: Vec<EntryId>,
         withholds_damaged: bool,
     ) {
@@ -136,7 +136,7 @@ impl<M: StateMachine> Checkpoints<M> {
 
     /// Records that the running checkpoint is durable. `saved` is the copy of the state that it was
     /// written from, if the machine implements `fork`.
-    pub(super) fn on_taken(&mut self, saved: Option<Box<State<M>>>) {
+    pub(super) fn on_taken(&mut self, saved: Option<Box<State>>) {
         self.saved = saved;
         self.schedule.finish();
     }
@@ -185,13 +185,13 @@ impl<M: StateMachine> Checkpoints<M> {
         self.needs_checkpoint = true;
     }
 
-    pub(super) fn needs_upkeep(&self, slot: &Slot<M>) -> bool {
-        self.needs_checkpoint || slot.machine().is_some_and(M::needs_snapshot)
+    pub(super) fn needs_upkeep(&self, slot: &Slot) -> bool {
+        self.needs_checkpoint || slot.machine().is_some_and(|machine| machine.needs_snapshot())
     }
 
     /// Switches the live state machine to the data files of the last checkpoint. The files come
     /// from `saved`, the copy of the state that wrote the checkpoint.
-    pub(super) fn adopt_files(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
+    pub(super) fn adopt_files(&mut self, shared: &mut Shared, slot: &mut Slot) {
         if let Some(state) = slot.state_mut()
             && let Some(saved) = self.saved.take()
         {
@@ -206,7 +206,7 @@ impl<M: StateMachine> Checkpoints<M> {
     /// Requests a checkpoint if one is needed to replace damaged files or delete obsolete files. If
     /// that checkpoint has to wait for a new log entry, returns a request for one, which must be
     /// sent to the leader.
-    pub(super) fn maintain_files(&mut self, shared: &Shared<M>, slot: &Slot<M>) -> Option<Repair> {
+    pub(super) fn maintain_files(&mut self, shared: &Shared, slot: &Slot) -> Option<Repair> {
         let applied = shared.node.log().last_applied();
         let is_wanted = !self.is_saving() && self.needs_upkeep(slot);
         if is_wanted {

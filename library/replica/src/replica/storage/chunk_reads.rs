@@ -12,20 +12,20 @@ use crate::checkpoint::job::CheckpointJob;
 /// If a member becomes leader repeatedly while its disk is stalled, Raft requests a chunk each
 /// time, and only the last request still needs a response.
 #[derive(Clone, Debug)]
-pub(super) struct ChunkReads<M> {
+pub(super) struct ChunkReads {
     /// The followers with a read in flight, each with the job that is queued behind that read, if
     /// any.
-    reading: BTreeMap<NodeId, Option<CheckpointJob<M>>>,
+    reading: BTreeMap<NodeId, Option<CheckpointJob>>,
 }
 
-impl<M> ChunkReads<M> {
+impl ChunkReads {
     pub(super) fn new() -> Self {
         ChunkReads { reading: BTreeMap::new() }
     }
 
     /// Returns `job` if it can begin now. If a read for the follower is in flight, queues `job` in
     /// place of any job queued before.
-    pub(super) fn begin(&mut self, to: NodeId, job: CheckpointJob<M>) -> Option<CheckpointJob<M>> {
+    pub(super) fn begin(&mut self, to: NodeId, job: CheckpointJob) -> Option<CheckpointJob> {
         match self.reading.entry(to) {
             Entry::Vacant(vacant) => {
                 vacant.insert(None);
@@ -39,7 +39,7 @@ impl<M> ChunkReads<M> {
     }
 
     /// Records that the read for the follower `to` has finished. Returns the queued job, if any.
-    pub(super) fn end(&mut self, to: NodeId) -> Option<CheckpointJob<M>> {
+    pub(super) fn end(&mut self, to: NodeId) -> Option<CheckpointJob> {
         let next = self.reading.remove(&to)?;
         next.and_then(|job| self.begin(to, job))
     }
@@ -61,7 +61,7 @@ mod tests {
             offset,
             max_bytes: 9,
         };
-        let offset = |job: Option<CheckpointJob<()>>| match job {
+        let offset = |job: Option<CheckpointJob>| match job {
             Some(CheckpointJob::Load { offset, .. }) => Some(offset),
             _ => None,
         };

@@ -9,7 +9,6 @@ use tenure_raft::{EntryId, Node, Time};
 
 use crate::checkpoint::job::{CheckpointJob, CopyDone, CopyJob};
 use crate::job::Job;
-use crate::machine::StateMachine;
 use crate::replica::shared::Shared;
 use crate::state::Slot;
 
@@ -63,7 +62,7 @@ impl Copies {
     }
 
     /// Copies the database, which must not have changed since the newest checkpoint.
-    pub(super) fn begin<M: StateMachine>(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
+    pub(super) fn begin(&mut self, shared: &mut Shared, slot: &mut Slot) {
         let Some(state) = slot.lend(shared.now) else { return };
         self.is_requested = false;
         self.submit(shared, CopyJob::OpenView(state));
@@ -71,11 +70,7 @@ impl Copies {
     }
 
     /// Removes the copies that have been without readers for long, or whose space a new copy needs.
-    pub(super) fn remove_unused<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        in_use: &[EntryId],
-    ) {
+    pub(super) fn remove_unused(&mut self, shared: &mut Shared, in_use: &[EntryId]) {
         if self.jobs_in_flight > 0 {
             return;
         }
@@ -90,13 +85,13 @@ impl Copies {
     }
 
     /// Removes the copy of a checkpoint, if it has one.
-    pub(super) fn discard<M: StateMachine>(&mut self, shared: &mut Shared<M>, checkpoint: EntryId) {
+    pub(super) fn discard(&mut self, shared: &mut Shared, checkpoint: EntryId) {
         if self.expiries.remove(&checkpoint).is_some() {
             self.submit(shared, CopyJob::Remove(checkpoint));
         }
     }
 
-    pub(super) fn on_done<M: StateMachine>(&mut self, shared: &Shared<M>, done: &CopyDone) {
+    pub(super) fn on_done(&mut self, shared: &Shared, done: &CopyDone) {
         self.jobs_in_flight -= 1;
         match *done {
             CopyDone::Written { last_included, .. } => {
@@ -112,12 +107,12 @@ impl Copies {
         }
     }
 
-    fn submit<M: StateMachine>(&mut self, shared: &mut Shared<M>, job: CopyJob<M>) {
+    fn submit(&mut self, shared: &mut Shared, job: CopyJob) {
         self.jobs_in_flight += 1;
         shared.push(Job::Checkpoint(CheckpointJob::Copy(job)));
     }
 }
 
-fn pause_us<M: StateMachine>(shared: &Shared<M>) -> u64 {
+fn pause_us(shared: &Shared) -> u64 {
     PAUSE_TIMEOUTS * shared.options.raft.election_timeout_us
 }

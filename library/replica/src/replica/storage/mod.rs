@@ -30,36 +30,38 @@ use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::log::queue::LogQueue;
 use crate::log::size::LogSize;
+use crate::machine::FileId;
 use crate::machine::schema::Schema;
-use crate::machine::{FileId, StateMachine};
 use crate::message::{BackupProgress, PeerMessage, Repair};
 use crate::state::{Slot, State};
 
 /// The component of a replica that manages its log writes, checkpoints, snapshot transfers and disk
 /// space.
 #[derive(Clone, Debug)]
-pub(super) struct Storage<M> {
+pub(super) struct Storage {
     log: LogQueue,
     commit_index: CommitIndex,
     replica_reads: ReplicaReads,
     retention: Retention,
-    checkpoints: Checkpoints<M>,
+    checkpoints: Checkpoints,
+    /// Whether the state machine has a database.
+    has_database: bool,
     copies: Copies,
-    chunk_reads: ChunkReads<M>,
-    install: Option<Install<M>>,
+    chunk_reads: ChunkReads,
+    install: Option<Install>,
     space: DiskSpace,
 }
 
 /// The stage of installing a received snapshot, which replaces the state and the log.
 #[derive(Clone, Debug)]
-enum Install<M> {
+enum Install {
     /// The snapshot has arrived, and waits until the state machine can be lent to the checkpoint
     /// worker.
     Received { snapshot: Snapshot },
     /// The snapshot's state is loaded. Pending log writes must finish before the log is reset.
-    WaitsForLog { snapshot: Snapshot, state: Box<State<M>> },
+    WaitsForLog { snapshot: Snapshot, state: Box<State> },
     /// The log is being emptied, so that it continues after the snapshot.
-    ResetsLog { snapshot: Snapshot, state: Box<State<M>> },
+    ResetsLog { snapshot: Snapshot, state: Box<State> },
     /// The checkpoint worker is verifying and loading the snapshot.
     Checking { snapshot: Snapshot },
 }
@@ -68,16 +70,16 @@ enum Install<M> {
 /// must replace the current state with the snapshot's, and then call
 /// [`Storage::on_state_replaced`].
 #[must_use]
-pub(super) struct Installed<M> {
+pub(super) struct Installed {
     pub(super) last_included: EntryId,
-    pub(super) state: Box<State<M>>,
+    pub(super) state: Box<State>,
 }
 
-impl<M: StateMachine> Storage<M> {
+impl Storage {
     /// Creates the storage of a member whose newest checkpoint contains `state`. `schema` is that
     /// of this release.
     pub(super) fn new(
-        state: &State<M>,
+        state: &State,
         log_size: LogSize,
         commit_index: Index,
         schema: &Schema,
@@ -88,6 +90,7 @@ impl<M: StateMachine> Storage<M> {
             replica_reads: ReplicaReads::default(),
             retention: Retention::new(log_size),
             checkpoints: Checkpoints::new(state, schema),
+            has_database: state.machine_type().has_database,
             copies: Copies::default(),
             chunk_reads: ChunkReads::new(),
             install: None,
@@ -145,7 +148,7 @@ impl<M: StateMachine> Storage<M> {
     }
 
     /// Has Raft's commit index stored soon, as far as the log is durable.
-    pub(super) fn advance_commit_index(&mut self, shared: &Shared<M>) {
+    pub(super) fn advance_commit_index(&mut self, shared: &Shared) {
         // The leader of an earlier term may lack these entries, so the term is stored first.
         if shared.options.detect_forks && !self.log.has_queued_hard_state() {
             let log = shared.node.log();
@@ -159,13 +162,13 @@ impl<M: StateMachine> Storage<M> {
         if self.log.is_idle() { self.commit_index.due_at() } else { Time::NEVER }
     }
 
-    pub(super) fn store_commit_index(&mut self, shared: &mut Shared<M>) {
+    pub(super) fn store_commit_index(&mut self, shared: &mut Shared) {
         self.commit_index.on_submitted();
         shared.push(Job::Log(LogJob::StoreCommitIndex(self.commit_index.index())));
     }
 
     /// Runs `job`, which reads entries for the follower `to`. A read replica waits for its turn.
-    pub(super) fn read_log(&mut self, shared: &mut Shared<M>, to: NodeId, job: LogJob) {
+    pub(super) fn read_log(&mut self, shared: &mut Shared, to: NodeId, job: LogJob) {
         if shared.node.configuration().is_read_replica(to) {
             self.replica_reads.push(to, job);
             shared.push_all(self.replica_reads.begin_next().map(Job::Log));
@@ -174,7 +177,7 @@ impl<M: StateMachine> Storage<M> {
         }
     }
 
-    pub(super) fn on_log_read(&mut self, shared: &mut Shared<M>, to: NodeId) {
+    pub(super) fn on_log_read(&mut self, shared: &mut Shared, to: NodeId) {
         self.replica_reads.end(to);
         shared.push_all(self.replica_reads.begin_next().map(Job::Log));
     }
@@ -182,7 +185,7 @@ impl<M: StateMachine> Storage<M> {
     /// Gives the log worker its next write or, when no write is left, the job that empties the log
     /// for a received snapshot. If the log already has that snapshot's last entry, it is only
     /// compacted, and the snapshot is returned as installed.
-    pub(super) fn give_log_work(&mut self, shared: &mut Shared<M>) -> Option<Installed<M>> {
+    pub(super) fn give_log_work(&mut self, shared: &mut Shared) -> Option<Installed> {
         let max_bytes = shared.options.max_write_bytes;
         if let Some(write) = self.log.next_write(max_bytes, self.commit_index.index()) {
             self.commit_index.on_submitted();
@@ -212,12 +215,12 @@ impl<M: StateMachine> Storage<M> {
 
     /// Compacts the part of the log that was held for a lagging follower, once no follower needs
     /// it.
-    pub(super) fn release_held_log(&mut self, shared: &mut Shared<M>, slot: &Slot<M>) {
+    pub(super) fn release_held_log(&mut self, shared: &mut Shared, slot: &Slot) {
         self.retention.release_held_log(shared, slot, &self.space);
     }
 
     /// Compacts the log as far as the newest checkpoint allows.
-    fn compact_log(&mut self, shared: &mut Shared<M>, slot: &Slot<M>) {
+    fn compact_log(&mut self, shared: &mut Shared, slot: &Slot) {
         let covered = shared.node.log().snapshot().last_included.index.0;
         self.retention.compact_log(shared, slot, &self.space, covered);
     }
@@ -233,8 +236,8 @@ impl<M: StateMachine> Storage<M> {
 
     pub(super) fn on_archived(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         archived: BackupProgress,
     ) {
         let has_advanced = self.retention.set_archived(archived);
@@ -250,7 +253,7 @@ impl<M: StateMachine> Storage<M> {
         self.checkpoints.request();
     }
 
-    pub(super) fn is_checkpoint_due(&self, shared: &Shared<M>, slot: &Slot<M>) -> bool {
+    pub(super) fn is_checkpoint_due(&self, shared: &Shared, slot: &Slot) -> bool {
         !self.is_installing()
             && !self.copies.delays_checkpoint()
             && self.checkpoints.is_due(shared, slot, &self.space)
@@ -260,8 +263,8 @@ impl<M: StateMachine> Storage<M> {
     /// checkpoint without its damaged files.
     pub(super) fn begin_checkpoint(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &mut Slot<M>,
+        shared: &mut Shared,
+        slot: &mut Slot,
         withholds_damaged: bool,
     ) {
         assert!(!self.is_installing(), "a state that is being replaced is not saved");
@@ -275,10 +278,10 @@ impl<M: StateMachine> Storage<M> {
     /// that the checkpoint was written from, if the machine implements `fork`.
     pub(super) fn on_checkpoint_taken(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         snapshot: Snapshot,
-        saved: Option<Box<State<M>>>,
+        saved: Option<Box<State>>,
     ) {
         self.checkpoints.on_taken(saved);
         self.space.on_reserve_used();
@@ -300,7 +303,7 @@ impl<M: StateMachine> Storage<M> {
 
     /// Whether apply must wait for a checkpoint, as backpressure: the state machine holds too much
     /// data in memory (`unsaved_bytes`), which a running or due checkpoint will move to files.
-    pub(super) fn blocks_apply(&self, shared: &Shared<M>, slot: &Slot<M>) -> bool {
+    pub(super) fn blocks_apply(&self, shared: &Shared, slot: &Slot) -> bool {
         slot.unsaved_bytes() >= unsaved_limit_bytes(&shared.options)
             && (self.is_saving() || self.is_checkpoint_due(shared, slot))
     }
@@ -329,18 +332,18 @@ impl<M: StateMachine> Storage<M> {
         self.checkpoints.report_damage(id);
     }
 
-    pub(super) fn needs_upkeep(&self, slot: &Slot<M>) -> bool {
+    pub(super) fn needs_upkeep(&self, slot: &Slot) -> bool {
         self.checkpoints.needs_upkeep(slot)
     }
 
-    pub(super) fn adopt_files(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
+    pub(super) fn adopt_files(&mut self, shared: &mut Shared, slot: &mut Slot) {
         self.checkpoints.adopt_files(shared, slot);
     }
 
     /// Requests a checkpoint if one is needed to replace damaged files or delete obsolete files. If
     /// that checkpoint has to wait for a new log entry, returns a request for one, which must be
     /// sent to the leader.
-    pub(super) fn maintain_files(&mut self, shared: &Shared<M>, slot: &Slot<M>) -> Option<Repair> {
+    pub(super) fn maintain_files(&mut self, shared: &Shared, slot: &Slot) -> Option<Repair> {
         self.checkpoints.maintain_files(shared, slot)
     }
 
@@ -349,18 +352,18 @@ impl<M: StateMachine> Storage<M> {
     /// Whether entries must wait before they are applied to a database. Like the stored commit
     /// index, a receipt proves a commit after a restart, so the term is stored first.
     pub(super) fn blocks_transactions(&self) -> bool {
-        M::HAS_DATABASE && !self.log.is_hard_state_durable()
+        self.has_database && !self.log.is_hard_state_durable()
     }
 
     /// Whether the checkpoint can be read for a follower or a backup. If it lacks a copy of the
     /// database, one is made, and the reader must ask again.
     pub(super) fn make_sendable(&mut self, node: &Node, checkpoint: EntryId) -> bool {
-        !M::HAS_DATABASE || self.copies.request(node, checkpoint)
+        !self.has_database || self.copies.request(node, checkpoint)
     }
 
     /// Removes the copies of the database that have no readers, and begins a requested copy.
-    pub(super) fn maintain_copies(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
-        if !M::HAS_DATABASE {
+    pub(super) fn maintain_copies(&mut self, shared: &mut Shared, slot: &mut Slot) {
+        if !self.has_database {
             return;
         }
         self.copies.remove_unused(shared, &self.checkpoints.in_use(&shared.node));
@@ -374,7 +377,7 @@ impl<M: StateMachine> Storage<M> {
         }
     }
 
-    pub(super) fn on_copy_done(&mut self, shared: &Shared<M>, done: &CopyDone) {
+    pub(super) fn on_copy_done(&mut self, shared: &Shared, done: &CopyDone) {
         self.copies.on_done(shared, done);
         self.space.on_reserve_used();
         if let CopyDone::Written { len_bytes, .. } = done {
@@ -382,7 +385,7 @@ impl<M: StateMachine> Storage<M> {
         }
     }
 
-    pub(super) fn on_copy_lost(&mut self, shared: &mut Shared<M>, checkpoint: EntryId) {
+    pub(super) fn on_copy_lost(&mut self, shared: &mut Shared, checkpoint: EntryId) {
         self.copies.discard(shared, checkpoint);
     }
 
@@ -390,13 +393,13 @@ impl<M: StateMachine> Storage<M> {
 
     /// Runs `job`, which reads a snapshot chunk for the follower `to`, once no other read for that
     /// follower is in flight.
-    pub(super) fn read_chunk(&mut self, shared: &mut Shared<M>, to: NodeId, job: CheckpointJob<M>) {
+    pub(super) fn read_chunk(&mut self, shared: &mut Shared, to: NodeId, job: CheckpointJob) {
         shared.push_all(self.chunk_reads.begin(to, job).map(Job::Checkpoint));
     }
 
     /// Records that the read of a snapshot chunk for the follower `to` has ended, successfully or
     /// not.
-    pub(super) fn on_chunk_read(&mut self, shared: &mut Shared<M>, to: NodeId) {
+    pub(super) fn on_chunk_read(&mut self, shared: &mut Shared, to: NodeId) {
         shared.push_all(self.chunk_reads.end(to).map(Job::Checkpoint));
     }
 
@@ -413,7 +416,7 @@ impl<M: StateMachine> Storage<M> {
 
     /// Hands a completely received snapshot to the checkpoint worker for installation, once the
     /// state machine is available.
-    pub(super) fn begin_install(&mut self, shared: &mut Shared<M>, slot: &mut Slot<M>) {
+    pub(super) fn begin_install(&mut self, shared: &mut Shared, slot: &mut Slot) {
         if let Some(Install::Received { snapshot }) = &self.install
             && !self.is_saving()
             && let Some(state) = slot.lend(shared.now)
@@ -427,7 +430,7 @@ impl<M: StateMachine> Storage<M> {
     }
 
     /// Records that the checkpoint worker has verified the snapshot, and loaded `state` from it.
-    pub(super) fn on_snapshot_loaded(&mut self, last_included: EntryId, state: Box<State<M>>) {
+    pub(super) fn on_snapshot_loaded(&mut self, last_included: EntryId, state: Box<State>) {
         let Some(Install::Checking { snapshot }) = self.install.take() else {
             panic!("a checkpoint is installed when Raft asks for it only");
         };
@@ -436,20 +439,20 @@ impl<M: StateMachine> Storage<M> {
     }
 
     /// Gives up a received snapshot, and reports that to Raft.
-    pub(super) fn abort_install(&mut self, shared: &mut Shared<M>, last_included: EntryId) {
+    pub(super) fn abort_install(&mut self, shared: &mut Shared, last_included: EntryId) {
         self.install = None;
         shared.node.on_snapshot_damaged(shared.now, last_included);
     }
 
     /// Gives up a received snapshot for which the disk had no space.
-    pub(super) fn on_snapshot_not_kept(&mut self, shared: &mut Shared<M>, last_included: EntryId) {
+    pub(super) fn on_snapshot_not_kept(&mut self, shared: &mut Shared, last_included: EntryId) {
         self.space.on_reserve_used();
         self.abort_install(shared, last_included);
     }
 
     /// Handles the completed reset of the log, which now continues after the entry `start`. Returns
     /// the received snapshot that ends at that entry.
-    pub(super) fn on_log_reset(&mut self, start: EntryId) -> Installed<M> {
+    pub(super) fn on_log_reset(&mut self, start: EntryId) -> Installed {
         let Some(Install::ResetsLog { snapshot, state }) = self.install.take() else {
             panic!("the log is reset for a snapshot only");
         };
@@ -458,7 +461,7 @@ impl<M: StateMachine> Storage<M> {
     }
 
     /// Records that a snapshot which ends at `index` has replaced the state.
-    pub(super) fn on_state_replaced(&mut self, options: &Options, slot: &Slot<M>, index: Index) {
+    pub(super) fn on_state_replaced(&mut self, options: &Options, slot: &Slot, index: Index) {
         self.checkpoints.reset(index, slot.size_bytes());
         self.retention.reset(index, options);
     }
@@ -471,7 +474,7 @@ impl<M: StateMachine> Storage<M> {
     }
 
     /// Reserves space for the next checkpoint, and reports a lack of space to the peers.
-    pub(super) fn maintain_disk_space(&mut self, shared: &mut Shared<M>, slot: &Slot<M>) {
+    pub(super) fn maintain_disk_space(&mut self, shared: &mut Shared, slot: &Slot) {
         let needed_bytes = needed_bytes(slot, &shared.options);
         if let Some(bytes) = self.space.next_reservation(shared.now, needed_bytes, &shared.options)
         {
@@ -494,7 +497,7 @@ impl<M: StateMachine> Storage<M> {
 
     /// Handles the checkpoint worker's report that it has reserved `bytes` of disk space. If that
     /// is too little, the log worker is asked to delete files that it keeps for future segments.
-    pub(super) fn on_reserved(&mut self, shared: &mut Shared<M>, slot: &Slot<M>, bytes: u64) {
+    pub(super) fn on_reserved(&mut self, shared: &mut Shared, slot: &Slot, bytes: u64) {
         let needed_bytes = needed_bytes(slot, &shared.options);
         let is_too_little =
             self.space.on_reserved(shared.now, bytes, needed_bytes, &shared.options);
@@ -514,7 +517,7 @@ impl<M: StateMachine> Storage<M> {
         self.space.on_log_space(is_lacking);
     }
 
-    pub(super) fn on_space_report(&mut self, shared: &Shared<M>, from: NodeId, is_short: bool) {
+    pub(super) fn on_space_report(&mut self, shared: &Shared, from: NodeId, is_short: bool) {
         self.space.on_report(shared.now, from, is_short, &shared.options);
     }
 
@@ -525,7 +528,7 @@ impl<M: StateMachine> Storage<M> {
 
 /// The maximum disk space that the next checkpoint needs, in bytes, including the margin for writes
 /// that are still accepted during a shortage.
-fn needed_bytes<M: StateMachine>(slot: &Slot<M>, options: &Options) -> u64 {
+fn needed_bytes(slot: &Slot, options: &Options) -> u64 {
     slot.snapshot_bytes() + options.reserve_bytes
 }
 

@@ -11,7 +11,6 @@ use crate::disk_space::DiskSpace;
 use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::log::size::LogSize;
-use crate::machine::StateMachine;
 use crate::message::BackupProgress;
 use crate::replica::shared::Shared;
 use crate::state::Slot;
@@ -89,10 +88,10 @@ impl Retention {
     /// Compacts the log, given that a checkpoint covers it up to `covered`. Some covered entries
     /// are kept: a few for followers that are slightly behind, and more, within limits, for a
     /// lagging follower or the continuous backup.
-    pub(super) fn compact_log<M: StateMachine>(
+    pub(super) fn compact_log(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         space: &DiskSpace,
         covered: u64,
     ) {
@@ -125,12 +124,7 @@ impl Retention {
 
     /// Compacts the part of the log that was held for a lagging follower, once no follower needs
     /// it.
-    pub(super) fn release_held_log<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
-        space: &DiskSpace,
-    ) {
+    pub(super) fn release_held_log(&mut self, shared: &mut Shared, slot: &Slot, space: &DiskSpace) {
         if !self.is_log_held && !self.is_held_for_replica {
             return;
         }

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{NodeId, Term};
 
-use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::replica::shared::Shared;
 use crate::settlement::StateReport;
@@ -35,9 +34,9 @@ impl LateReports {
     /// Handles a member's report on the state that it imported from etcd, after the cluster has
     /// already chosen a state. `None` means that the member has no state to compare. Proposes
     /// `Disagreement` if the data differs, and no quorum has confirmed the choice.
-    pub(super) fn on_late_report<M: StateMachine>(
+    pub(super) fn on_late_report(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         from: NodeId,
         report: Option<StateReport>,

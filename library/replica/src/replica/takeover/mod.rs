@@ -21,7 +21,6 @@ use tenure_raft::{
 
 use self::late_reports::LateReports;
 use super::shared::Shared;
-use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::message::{PeerMessage, StateQuery, TakeoverMessage};
 use crate::placement::types::Impediment;
@@ -116,7 +115,7 @@ pub(super) fn origin_of(cluster: &ClusterState) -> Option<NodeId> {
 
 /// Returns the report for the leader on the state that this member imported from etcd; `None` if
 /// the cluster has already chosen a state, or a worker has the state machine.
-fn own_report<M: StateMachine>(slot: &Slot<M>) -> Option<StateReport> {
+fn own_report(slot: &Slot) -> Option<StateReport> {
     Some(StateReport { origin: origin_of(slot.cluster())?, digest: slot.machine()?.digest() })
 }
 
@@ -181,11 +180,7 @@ impl Takeover {
     /// Marks the empty state as one that the members must still compare, if the log comes from
     /// etcd. Called before the log's first entry is applied. The member builds its state from the
     /// whole log, so it records itself as the state's source (`origin`).
-    pub(super) fn inherit_empty_state<M: StateMachine>(
-        &mut self,
-        shared: &Shared<M>,
-        slot: &mut Slot<M>,
-    ) {
+    pub(super) fn inherit_empty_state(&mut self, shared: &Shared, slot: &mut Slot) {
         if has_inherited_log(&shared.node)
             && let Some(state) = slot.state_mut()
         {
@@ -198,10 +193,10 @@ impl Takeover {
     /// Decides whether the `ClusterCommand` at `index`, the next entry, may be applied, and updates
     /// `status`. It may not if only etcd can execute it, or if it overrules the state that this
     /// member imported from etcd.
-    pub(super) fn admit<M: StateMachine>(
+    pub(super) fn admit(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         index: Index,
         command: &ClusterCommand,
     ) -> Admission {
@@ -253,11 +248,7 @@ impl Takeover {
     /// Sends the leader the hashes of the state that this member imported from etcd or, as the
     /// leader, chooses one of the reported states for the cluster. Returns whether Raft may have
     /// new effects, or the reason why this leader cannot settle the state.
-    pub(super) fn settle<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
-    ) -> Result<bool, Impediment> {
+    pub(super) fn settle(&mut self, shared: &mut Shared, slot: &Slot) -> Result<bool, Impediment> {
         let origin = origin_of(slot.cluster());
         // An incremental snapshot would preserve any errors in this member's own state.
         shared.node.require_whole_snapshots(origin.is_some());
@@ -291,12 +282,7 @@ impl Takeover {
         Ok(false)
     }
 
-    fn send_report<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        cluster: &ClusterState,
-        report: StateReport,
-    ) {
+    fn send_report(&mut self, shared: &mut Shared, cluster: &ClusterState, report: StateReport) {
         match shared.node.leader_id() {
             Some(to) if to == shared.node.id() => {
                 self.on_state_report(shared, cluster, to, Some(report));
@@ -311,11 +297,7 @@ impl Takeover {
     /// As the leader, chooses which of the states imported from etcd the cluster continues with.
     /// Proposes `Settle` if its own state is chosen, and returns whether it did. Fails if another
     /// member's state is chosen.
-    fn choose_state<M: StateMachine>(
-        &mut self,
-        shared: &mut Shared<M>,
-        own: StateReport,
-    ) -> Result<bool, Impediment> {
+    fn choose_state(&mut self, shared: &mut Shared, own: StateReport) -> Result<bool, Impediment> {
         if self.is_proposed {
             return Ok(false);
         }
@@ -345,9 +327,9 @@ impl Takeover {
         Ok(true)
     }
 
-    pub(super) fn on_state_report<M: StateMachine>(
+    pub(super) fn on_state_report(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         from: NodeId,
         report: Option<StateReport>,
@@ -366,9 +348,9 @@ impl Takeover {
 
     /// Returns whether this leader may send the follower `to` a snapshot now. If the state that the
     /// follower imported from etcd must be compared first, sends a `StateQuery` and returns false.
-    pub(super) fn may_send_snapshot<M: StateMachine>(
+    pub(super) fn may_send_snapshot(
         &self,
-        shared: &mut Shared<M>,
+        shared: &mut Shared,
         cluster: &ClusterState,
         to: NodeId,
     ) -> bool {
@@ -395,10 +377,10 @@ impl Takeover {
     /// Handles the leader's request for the hashes of the state that this member imported from
     /// etcd. The leader repeats the request until it gets a response, so none is sent while etcd's
     /// entries are still being applied.
-    pub(super) fn on_state_query<M: StateMachine>(
+    pub(super) fn on_state_query(
         &mut self,
-        shared: &mut Shared<M>,
-        slot: &Slot<M>,
+        shared: &mut Shared,
+        slot: &Slot,
         from: NodeId,
         StateQuery { term, last, data_hash }: StateQuery,
     ) {

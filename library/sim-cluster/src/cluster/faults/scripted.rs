@@ -7,7 +7,6 @@ use tenure_replica::PeerMessage;
 use crate::cluster::event::Event;
 use crate::cluster::member::machine_of;
 use crate::cluster::{Cluster, Workload};
-use crate::hosted::AnyReplica;
 use crate::network::Cut;
 use crate::observation::Fault;
 use crate::plan::Disturbance;

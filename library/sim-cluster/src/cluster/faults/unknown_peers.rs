@@ -18,7 +18,7 @@ use tenure_replica::{
 };
 
 use crate::cluster::{Cluster, Workload};
-use crate::hosted::AnyReplica;
+use crate::hosted::Hosted;
 use crate::observation::Observation;
 
 /// The member id that the sender of forged messages claims. It would belong to the 64th machine,
@@ -75,7 +75,7 @@ fn is_harmless(node: &Node, lie: &PeerMessage) -> bool {
     is_believed && !envelope.message.is_from_leader()
 }
 
-fn lie<W: Workload>(replica: &W::Replica, from: NodeId, random: &mut Random) -> PeerMessage {
+fn lie<W: Workload>(replica: &Hosted, from: NodeId, random: &mut Random) -> PeerMessage {
     let node = replica.node();
     let to = node.id();
     let term = node.current_term();
@@ -122,7 +122,7 @@ fn lie<W: Workload>(replica: &W::Replica, from: NodeId, random: &mut Random) -> 
 }
 
 fn consensus<W: Workload>(
-    replica: &W::Replica,
+    replica: &Hosted,
     from: NodeId,
     term: Term,
     random: &mut Random,

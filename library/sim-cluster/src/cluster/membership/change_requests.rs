@@ -7,7 +7,6 @@ use tenure_replica::{ChangeApplied, ChangeFailure, MemberChange, RequestId};
 
 use crate::cluster::member::peer_urls;
 use crate::cluster::{Cluster, Workload};
-use crate::hosted::AnyReplica;
 use crate::observation::Observation;
 
 impl<W: Workload> Cluster<W> {

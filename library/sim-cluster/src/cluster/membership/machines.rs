@@ -11,7 +11,6 @@ use tenure_random::CERTAIN_PPM;
 
 use crate::cluster::event::Event;
 use crate::cluster::{Cluster, Workload};
-use crate::hosted::AnyReplica;
 use crate::observation::{Fault, Observation};
 use crate::quorum::can_decide;
 

@@ -7,7 +7,6 @@ use tenure_raft::{Configuration, Learner, NodeId, Quorums, Voters};
 use tenure_random::{CERTAIN_PPM, Random};
 
 use crate::cluster::{Cluster, Workload};
-use crate::hosted::AnyReplica;
 use crate::observation::Observation;
 
 /// The maximum voting weight that simulated operators give to one member.

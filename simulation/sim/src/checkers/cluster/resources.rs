@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use tenure_kv::{Kv, Replica};
+use tenure_kv::Replica;
 use tenure_raft::{Node, invariants};
 use tenure_replica::{CheckpointJob, LogJob, Options};
 
@@ -61,7 +61,7 @@ struct Queued {
 }
 
 impl Queued {
-    fn new(log_jobs: &VecDeque<LogJob>, checkpoint_jobs: &VecDeque<CheckpointJob<Kv>>) -> Queued {
+    fn new(log_jobs: &VecDeque<LogJob>, checkpoint_jobs: &VecDeque<CheckpointJob>) -> Queued {
         let mut queued = Queued::default();
         for job in log_jobs {
             match job {

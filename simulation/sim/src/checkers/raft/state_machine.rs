@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_kv::KvReplica;
+use tenure_kv::{Kv, KvReplica};
 use tenure_raft::NodeId;
 use tenure_replica::{CheckpointDone, CheckpointJob};
 use tenure_store::StateHash;
@@ -70,7 +70,7 @@ impl Checker for StateMachines {
                 let CheckpointJob::Take { state, .. } = &member.replica.checkpoint_jobs()[0] else {
                     return Ok(());
                 };
-                let store = state.machine().store();
+                let store = state.machine::<Kv>().store();
                 self.on_state(judge, member.id(), store.applied_index(), store.state_hash())
             }
             Observation::CheckpointJobDone {
@@ -79,7 +79,7 @@ impl Checker for StateMachines {
                 replica,
                 ..
             } => {
-                let Some(kv) = replica.checkpointed_machine() else {
+                let Some(kv) = replica.checkpointed_machine::<Kv>() else {
                     judge.skip(Rule::StateMachineSafety, "a worker has the installed state");
                     return Ok(());
                 };

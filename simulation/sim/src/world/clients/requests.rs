@@ -1,6 +1,6 @@
 //! Requests of clients, and the members' responses.
 
-use tenure_kv::{KvReplica, ReadPoint, Written};
+use tenure_kv::{Kv, KvReplica, ReadPoint, Written};
 use tenure_replica::{Failure, FileId, RequestId};
 use tenure_store::{Access, HasValues, Rejection};
 
@@ -58,7 +58,7 @@ pub(crate) fn on_request(world: &mut World, client: usize, request: Request) {
         world.workload.clients.operations.set_caller(operation, caller);
     }
     let number = match command {
-        Some(command) => process.replica.propose(now, &in_name_of(caller, command)),
+        Some(command) => process.replica.propose::<Kv>(now, &in_name_of(caller, command)),
         None if action.is_linearizable() => process.replica.read(now),
         None => {
             let state = process.replica.store().snapshot();

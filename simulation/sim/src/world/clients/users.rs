@@ -1,6 +1,6 @@
 //! Authenticated requests, and the operators who change the users and their limits.
 
-use tenure_kv::{KvReplica, Proposal, Replica};
+use tenure_kv::{Kv, KvReplica, Proposal, Replica};
 use tenure_raft::Time;
 use tenure_replica::RequestId;
 use tenure_store::{Caller, CallerCommand, Command};
@@ -33,7 +33,7 @@ pub(crate) fn on_auth_admin(world: &mut World) {
     let state = process.replica.store().snapshot();
     let (caller, change) = world.workload.auth_admins.draw(state.users());
     let caller = state.users().is_enabled().then_some(caller);
-    process.replica.propose(now, &in_name_of(caller, Command::Users(change)));
+    process.replica.propose::<Kv>(now, &in_name_of(caller, Command::Users(change)));
     world.wake(member);
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn on_tenant_admin(world: &mut World) {
     }
     let Some(process) = &mut it.process else { return };
     let (caller, command) = world.workload.tenant_admin.draw(process.replica.store());
-    process.replica.propose(now, &in_name_of(caller, command));
+    process.replica.propose::<Kv>(now, &in_name_of(caller, command));
     world.wake(member);
 }
 
@@ -74,5 +74,5 @@ pub(crate) fn in_name_of(caller: Option<Caller>, command: Command) -> Proposal {
 /// Proposes a command, as `root` if this member knows that authentication is enabled.
 pub(crate) fn write_as_root(replica: &mut Replica, now: Time, command: Command) -> RequestId {
     let caller = replica.store().users().is_enabled().then(root);
-    replica.propose(now, &in_name_of(caller, command))
+    replica.propose::<Kv>(now, &in_name_of(caller, command))
 }

@@ -1,7 +1,7 @@
 //! Connects lease clients and watchers to the members. Both kinds of clients wait for the cluster:
 //! for a lease to expire, or for keys to change.
 
-use tenure_kv::{KeptAlive, KvReplica, ReadPoint, Written};
+use tenure_kv::{KeptAlive, Kv, KvReplica, ReadPoint, Written};
 use tenure_replica::RequestId;
 use tenure_sim_cluster::{CERTAIN_PPM, Random};
 use tenure_store::watch::{Events, StreamId, WatchBody, WatchBounds, Watches};
@@ -148,7 +148,7 @@ pub(crate) fn ask_for_session(world: &mut World, client: usize) {
     let grant = LeaseCommand::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
     // A session belongs to the user who was granted its lease.
     let caller = badge.as_mut().and_then(|badge| badge.caller(process.replica.store().users()));
-    let request = process.replica.propose(now, &in_name_of(caller, Command::Leases(grant)));
+    let request = process.replica.propose::<Kv>(now, &in_name_of(caller, Command::Leases(grant)));
     process.front_end.leases.insert(request, LeaseWaiter::Session(client));
     let asked = Activity::LeaseAsked { member: it.id, request, action };
     let member = *member;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenure_kv::zookeeper::{Output, Processor, Request};
-use tenure_kv::{KvReplica, Proposal};
+use tenure_kv::{Kv, KvReplica, Proposal};
 use tenure_raft::NodeId;
-use tenure_replica::RequestId;
+use tenure_replica::{AnyCommand, RequestId};
 use tenure_sim_cluster::Random;
 use tenure_store::Command;
 
@@ -209,7 +209,7 @@ fn on_frame(world: &mut World, member: usize, connection: u64, frame: Frame) {
         Frame::Connect(connect) => {
             let command =
                 Proposal(Command::Znodes(port.processor.connect(now, connect, Arc::new([]))));
-            port.proposals.insert(replica.propose(now, &command), connection);
+            port.proposals.insert(replica.propose::<Kv>(now, &command), connection);
         }
         Frame::Request(request) => port.processor.push(connection, request.clone(), request, 0),
         Frame::Close => port.processor.close(connection),
@@ -263,7 +263,10 @@ pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
     let mut packets = Vec::<(u64, Option<Output<Request>>)>::new();
     for connection in connections {
         if let Some((command, _)) = processor.poll(connection, now, world.now_us as i64 / 1000) {
-            proposals.insert(replica.propose(now, &Proposal(Command::Znodes(command))), connection);
+            proposals.insert(
+                replica.propose::<Kv>(now, &Proposal(Command::Znodes(command))),
+                connection,
+            );
             has_proposed = true;
         }
         let batches = std::iter::repeat_with(|| processor.take_output(connection));
@@ -279,7 +282,10 @@ pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
     if renewal.is_none()
         && let Some((overdue, command)) = processor.overdue_renewal(now)
     {
-        *renewal = Some((replica.extend_timers(now, &Proposal(Command::Znodes(command))), overdue));
+        *renewal = Some((
+            replica.extend_timers(now, &AnyCommand::new::<Kv>(Proposal(Command::Znodes(command)))),
+            overdue,
+        ));
         has_proposed = true;
     }
     for (connection, output) in packets {
