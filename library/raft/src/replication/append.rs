@@ -158,6 +158,8 @@ impl Replication<'_> {
             if prev.index.next() >= next_index {
                 read_ahead.extend(next_index, entries);
             } else if let Some(gap) = gap.filter(|gap| gap.filled == prev.index) {
+                // The appends that were sent during the read will report the same gap.
+                self.progress.retransmits_after(prev.index, prev.index);
                 self.send_into_gap(prev, entries, gap.end);
             }
         }

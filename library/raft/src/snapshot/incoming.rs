@@ -10,7 +10,10 @@
 
 use std::collections::VecDeque;
 
-use crate::{Index, NodeId, Options, Snapshot, SnapshotChunk, SnapshotReply};
+use crate::{Index, NodeId, Options, Snapshot, SnapshotChunk, SnapshotReply, Time};
+
+/// The longest pause after a failed transfer, in election timeouts.
+const MAX_BACKOFF_TIMEOUTS: u64 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Step {
@@ -42,6 +45,15 @@ pub(crate) enum Stored {
     Whole,
 }
 
+/// The pause between failed transfers from one leader. There is none after the first failure,
+/// which a full snapshot in place of an incremental one often cures.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+pub(crate) struct Backoff {
+    until: Time,
+    /// The pause after the next failure, in election timeouts.
+    next_timeouts: u64,
+}
+
 /// The state of a snapshot that this server is receiving.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct IncomingSnapshot {
@@ -59,11 +71,17 @@ pub(crate) struct IncomingSnapshot {
     /// Whether the last chunk has arrived.
     is_whole: bool,
     step: Step,
+    pub(crate) backoff: Backoff,
 }
 
 impl IncomingSnapshot {
     /// Creates the state of a transfer before its first chunk.
-    pub(crate) fn new(snapshot: Snapshot, leader_id: NodeId, above: Index) -> IncomingSnapshot {
+    pub(crate) fn new(
+        snapshot: Snapshot,
+        leader_id: NodeId,
+        above: Index,
+        backoff: Backoff,
+    ) -> IncomingSnapshot {
         IncomingSnapshot {
             snapshot,
             leader_id,
@@ -73,7 +91,13 @@ impl IncomingSnapshot {
             storing: VecDeque::new(),
             is_whole: false,
             step: Step::Receiving,
+            backoff,
         }
+    }
+
+    /// Whether chunks are ignored, because transfers have failed repeatedly.
+    pub(crate) fn is_backing_off(&self, now: Time) -> bool {
+        now < self.backoff.until
     }
 
     /// The number of chunks that the caller is still storing.
@@ -155,12 +179,17 @@ impl IncomingSnapshot {
 
     /// Restarts the transfer, because the received data is corrupt or a chunk could not be stored.
     /// Returns the number of later chunks that the caller is still storing.
-    pub(crate) fn restart(&mut self) -> usize {
+    pub(crate) fn restart(&mut self, now: Time, options: &Options) -> usize {
         self.storing.pop_front();
         let abandoned_chunks = self.storing.len();
+        let timeouts = self.backoff.next_timeouts;
+        let backoff = Backoff {
+            until: now.after(timeouts.saturating_mul(options.election_timeout_us)),
+            next_timeouts: (2 * timeouts).clamp(1, MAX_BACKOFF_TIMEOUTS),
+        };
         // Request a full snapshot this time: the corruption may be in our own snapshot, on which an
         // incremental transfer builds.
-        *self = IncomingSnapshot::new(self.snapshot.clone(), self.leader_id, Index(0));
+        *self = IncomingSnapshot::new(self.snapshot.clone(), self.leader_id, Index(0), backoff);
         abandoned_chunks
     }
 }

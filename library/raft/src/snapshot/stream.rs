@@ -10,7 +10,12 @@
 //! data it already has, and again whenever the follower has been silent for a long time. The
 //! follower stores chunks in order. It replies with the offset that it has stored, or with the
 //! offset from which chunks are missing. In the second case the stream rewinds to that offset
-//! (go-back-N), and does so again only after a probe.
+//! (go-back-N).
+//!
+//! Each chunk behind a lost one reports that loss too, on a slow link for minutes, and these
+//! reports look like the reply to a probe. So the first probe after a rewind is a *marker*: it
+//! names an offset that the follower has reached, and therefore gets an acknowledgement. Only a
+//! report that follows this acknowledgement shows that the retransmission was lost.
 
 use std::collections::VecDeque;
 
@@ -61,8 +66,10 @@ pub(crate) struct SnapshotStream {
     phase: Phase,
     asked_at: Time,
     /// The offset that the follower last reported as missing. Each chunk behind the lost one causes
-    /// the same report, so duplicates are ignored until the leader probes the follower.
+    /// the same report, so duplicates are ignored until the follower has acknowledged a marker.
     last_missing: Option<u64>,
+    /// Whether a marker has been sent since `last_missing` was set.
+    is_marked: bool,
 }
 
 impl SnapshotStream {
@@ -80,6 +87,7 @@ impl SnapshotStream {
             phase: Phase::NeedsProbe,
             asked_at: Time(0),
             last_missing: None,
+            is_marked: false,
         }
     }
 
@@ -107,7 +115,7 @@ impl SnapshotStream {
 
     pub(crate) fn probed(&mut self, now: Time) {
         self.asked_at = now;
-        self.last_missing = None;
+        self.is_marked = true;
         if self.phase == Phase::NeedsProbe {
             self.phase = Phase::Probing;
         }
@@ -138,10 +146,16 @@ impl SnapshotStream {
     pub(crate) fn probe(&self) -> SnapshotChunk {
         SnapshotChunk {
             above: self.above,
-            offset: self.next_offset,
+            offset: self.last_missing.unwrap_or(self.next_offset),
             data: Bytes::new(),
-            done: self.is_complete && self.was_empty,
+            done: self.last_missing.is_none() && self.is_complete && self.was_empty,
         }
+    }
+
+    /// Whether an acknowledgement up to `offset` is the reply to a marker that has arrived without
+    /// the retransmitted chunk before it.
+    pub(crate) fn is_retransmission_overdue(&self, offset: u64) -> bool {
+        self.is_marked && self.last_missing == Some(offset)
     }
 
     /// Records that the follower has stored the snapshot data up to `offset`. Returns the total
@@ -153,7 +167,9 @@ impl SnapshotStream {
             return None;
         }
         self.acked_offset = self.acked_offset.max(offset);
-        self.last_missing = self.last_missing.filter(|&missing| missing >= offset);
+        if self.is_retransmission_overdue(offset) || self.last_missing < Some(offset) {
+            self.last_missing = None;
+        }
         let mut acknowledged: Option<(usize, Sample)> = None;
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.end <= offset) {
             self.bytes -= chunk.bytes;
@@ -173,13 +189,14 @@ impl SnapshotStream {
         if goes_on && (self.last_missing == Some(offset) || offset >= self.next_offset) {
             return;
         }
-        self.last_missing = Some(offset);
         if goes_on && offset >= self.acked_offset {
             self.max_chunks = (self.chunks.len() / 2).max(1);
             self.rewind_to(offset);
         } else {
             self.begin_at(offset, above);
         }
+        self.last_missing = Some(offset);
+        self.is_marked = false;
     }
 
     /// Restarts the transfer at the byte `offset` that the follower reported, with only the changes
@@ -191,6 +208,7 @@ impl SnapshotStream {
         self.acked_offset = offset;
         self.next_offset = offset;
         self.is_complete = false;
+        self.last_missing = None;
         self.chunks.clear();
         self.bytes = 0;
     }
@@ -217,6 +235,7 @@ impl SnapshotStream {
     /// last acknowledged byte, and arranges to ask the follower how much of the snapshot it has.
     pub(crate) fn on_unreachable(&mut self) {
         self.phase = Phase::NeedsProbe;
+        self.last_missing = None;
         self.rewind_to(self.acked_offset);
     }
 

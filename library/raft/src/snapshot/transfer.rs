@@ -132,11 +132,21 @@ impl Replication<'_> {
             SnapshotReply::Received { .. } | SnapshotReply::Missing { .. }
                 if !self.is_sending(last_included) => {}
             SnapshotReply::Received { next_offset, above } => {
-                self.progress.chunks_received(self.now, next_offset, above);
+                self.on_chunks_received(next_offset, above);
             }
             SnapshotReply::Missing { next_offset, above } => {
                 self.progress.chunks_missing(self.now, next_offset, above);
             }
+        }
+    }
+
+    fn on_chunks_received(&mut self, offset: u64, above: Index) {
+        let stream = self.progress.snapshot_stream();
+        let is_overdue = stream.is_some_and(|stream| stream.is_retransmission_overdue(offset));
+        self.progress.chunks_received(self.now, offset, above);
+        // The chunk is either lost, or waits for the follower's disk.
+        if is_overdue {
+            self.probe_snapshot();
         }
     }
 }
@@ -213,6 +223,9 @@ impl Node {
         let Some(incoming) = incoming_from(&mut self.incoming, leader_id, &snapshot, above) else {
             return;
         };
+        if incoming.is_backing_off(self.now) {
+            return;
+        }
         match incoming.on_chunk(&chunk, &self.options) {
             ChunkVerdict::Store => {
                 self.outbox
@@ -293,16 +306,17 @@ impl Node {
     /// Reports that the received snapshot is corrupt, or (instead of
     /// [`Node::on_snapshot_chunk_stored`]) that a chunk could not be stored.
     ///
-    /// The transfer restarts when the leader next probes, after a timeout. An immediate restart
-    /// could loop: the corruption may be on the leader's disk, and the leader would send the same
-    /// data again.
+    /// The transfer restarts with the leader's next chunk or probe. The cause may last: this
+    /// server's disk may be full, or the corruption may be on the leader's disk. So after each
+    /// further failure this server ignores that leader's chunks for a time, which doubles from one
+    /// election timeout to eight.
     pub fn on_snapshot_damaged(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
         if self.skip_abandoned_chunk() {
             return;
         }
         if let Some(incoming) = arriving(&mut self.incoming, last_included) {
-            self.abandoned_chunks = incoming.restart();
+            self.abandoned_chunks = incoming.restart(self.now, &self.options);
             self.outbox.event(Event::SnapshotDamaged { last_included, leader: incoming.leader_id });
         }
     }
@@ -382,7 +396,10 @@ fn incoming_from<'a>(
         {
             return None;
         }
-        *incoming = Some(IncomingSnapshot::new(snapshot.clone(), leader_id, above));
+        // A newer snapshot does not end the backoff, because it probably fails in the same way.
+        let of_leader = incoming.as_ref().filter(|known| known.leader_id == leader_id);
+        let backoff = of_leader.map(|known| known.backoff).unwrap_or_default();
+        *incoming = Some(IncomingSnapshot::new(snapshot.clone(), leader_id, above, backoff));
     }
     incoming.as_mut()
 }

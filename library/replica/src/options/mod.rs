@@ -47,8 +47,8 @@ pub struct Options {
     /// The time without progress after which a follower probes the leader for lost forwarded
     /// writes. It doubles with each probe.
     ///
-    /// Membership changes and repair requests are resent at this interval too. A write or change
-    /// that is resent is still executed at most once.
+    /// Membership changes and repair requests are resent at this interval too, overdue repair
+    /// requests with backoff. A write or change that is resent is still executed at most once.
     pub forward_repeat_us: u64,
     /// The maximum size of the forwarded writes that a member may have in flight to the leader, in
     /// bytes. The last write may exceed the limit.

@@ -1,5 +1,8 @@
 //! Value files in a cluster: members whose files are damaged, and the limit on the number of files.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use tenure_kv::{Kv, KvReplica, ValueOptions};
 use tenure_replica::{Options, PeerMessage, Repair};
 use tenure_store::{Command, PutRequest};
@@ -95,6 +98,37 @@ fn a_snapshot_lacks_a_damaged_value_only_if_no_voter_has_it() {
             .run_until("the value is lost", |cluster| cluster.replica(1).lost_values().len() == 1);
         (0..3_000).for_each(|_| cluster.tick());
         assert_eq!(cluster.replica(3).store().revision(), if is_lost { 2 } else { 1 });
+    }
+}
+
+#[test]
+fn requests_for_a_lost_value_back_off_until_the_damage_changes() {
+    let mut cluster = Cluster::new(Options { scrub_interval_us: 1_000_000, ..Options::default() });
+    put_in_file(&mut cluster, "k", &"v".repeat(1000));
+    put_in_file(&mut cluster, "other", &"w".repeat(1000));
+    (1..=3).for_each(|number| damage_files(&mut cluster, number));
+    let requests = Rc::new(Cell::new(0));
+    let counted = requests.clone();
+    cluster.set_network(move |from, to, message| {
+        if (from, to) == (1, 2) && matches!(message, PeerMessage::Repair(Repair::Request(_))) {
+            counted.set(counted.get() + 1);
+        }
+        1
+    });
+    cluster.run_until("the value is lost", |cluster| cluster.replica(1).is_repair_overdue());
+    requests.set(0);
+    cluster.run_for(32_000_000);
+    assert_eq!(requests.get(), 6, "after 1, 3, 7, 15, 23 and 31 s");
+
+    // Neither another request nor the end of the damage waits for the next attempt, at 39 s.
+    for (key, is_overdue) in [("k", true), ("other", false)] {
+        let leader = cluster.await_leader();
+        let delete = cluster.delete(leader, key);
+        cluster.await_reply(leader, delete);
+        let compaction = cluster.compact(leader);
+        cluster.await_reply(leader, compaction);
+        cluster.run_for(3_000_000);
+        assert_eq!((requests.get(), cluster.replica(1).is_repair_overdue()), (7, is_overdue));
     }
 }
 

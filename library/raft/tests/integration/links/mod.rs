@@ -295,3 +295,45 @@ fn a_snapshot_goes_back_once_for_a_lost_chunk() {
     rig.run_until(60_000_000, |rig| rig.has_all(1));
     assert_eq!(rig.links[1].sent_bytes - before_bytes, rig.state_bytes + discarded_bytes);
 }
+
+/// On these links a chunk takes longer than the retransmission timeout, so the leader probes the
+/// follower between any two reports of the same loss.
+#[test]
+fn a_snapshot_goes_back_once_on_a_link_that_is_slower_than_the_probes() {
+    for kib_per_s in [400, 100, 10] {
+        let mut rig = needing_snapshot(Link::new(1, 500));
+        rig.links[1].bytes_per_s = kib_per_s << 10;
+        let before_bytes = rig.links[1].sent_bytes;
+        rig.run_until(1_000_000, |rig| rig.links[1].waiting_bytes > 0);
+        let discarded_bytes = rig.links[1].waiting_bytes;
+        rig.lose_oldest();
+        rig.run_until(3_600_000_000, |rig| rig.has_all(1));
+        let sent_bytes = rig.links[1].sent_bytes - before_bytes;
+        assert_eq!(sent_bytes, rig.state_bytes + discarded_bytes, "{kib_per_s} KiB/s");
+    }
+}
+
+#[test]
+fn a_snapshot_goes_back_again_if_the_retransmitted_chunk_is_lost() {
+    let mut rig = needing_snapshot(Link::new(1, 500));
+    for _ in 0..3 {
+        rig.run_until(8_000_000, |rig| rig.first_chunk().is_some());
+        rig.events.remove(&rig.first_chunk().expect("it is in flight"));
+    }
+    rig.run_until(15_000_000, |rig| rig.has_all(1));
+}
+
+/// A follower that cannot store the snapshot, for example because its disk is full, does not keep
+/// the leader sending it. It still catches up once it can.
+#[test]
+fn a_snapshot_that_keeps_failing_is_retried_with_backoff() {
+    let mut rig = needing_snapshot(Link::new(1, 500));
+    rig.links[1].bytes_per_s = 100 * MIB;
+    rig.is_disk_full = true;
+    let before_bytes = rig.links[1].sent_bytes;
+    rig.run_for(60_000_000);
+    let attempts = (rig.links[1].sent_bytes - before_bytes).div_ceil(rig.state_bytes);
+    assert!((5..=12).contains(&attempts), "{attempts} attempts in a minute");
+    rig.is_disk_full = false;
+    rig.run_until(16_000_000, |rig| rig.has_all(1));
+}

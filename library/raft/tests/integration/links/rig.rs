@@ -76,6 +76,8 @@ pub(super) struct Rig {
     /// The fsync period of each server's disk, or 0 if the disk is idle. A busy disk completes all
     /// queued operations only at multiples of its period.
     pub(super) sync_periods_us: [u64; 3],
+    /// Whether the installation of a received snapshot fails.
+    pub(super) is_disk_full: bool,
     /// The largest `max_bytes` of any `Effect::LoadEntries` so far.
     pub(super) largest_read_bytes: usize,
     /// The links from the leader, the first server, to each server.
@@ -174,6 +176,7 @@ impl Rig {
             nodes: (1..=3).map(node).collect(),
             io: vec![NodeIo::new(disk); 3],
             sync_periods_us: [0; 3],
+            is_disk_full: false,
             largest_read_bytes: 0,
             links: links.to_vec(),
             now_us: 0,
@@ -245,6 +248,10 @@ impl Rig {
             Event::Arrives(envelope) => {
                 self.input(envelope.to, |node, now| node.step(now, envelope));
             }
+            Event::JobDone(id, Job::Install) if self.is_disk_full => {
+                self.damage_snapshot(id);
+                self.drain(id);
+            }
             Event::JobDone(id, job) => {
                 self.complete(id, job);
                 self.drain(id);
@@ -270,6 +277,16 @@ impl Rig {
         });
         let key = *oldest.expect("a message is in flight").0;
         self.events.remove(&key);
+    }
+
+    /// Returns the key in `events` of a snapshot's first chunk, if one is in flight.
+    pub(super) fn first_chunk(&self) -> Option<(u64, u64)> {
+        self.events.iter().find_map(|(&key, event)| match event {
+            Event::Arrives(Envelope {
+                message: Message::InstallSnapshot { chunk, .. }, ..
+            }) => (chunk.offset == 0 && !chunk.data.is_empty()).then_some(key),
+            _ => None,
+        })
     }
 
     pub(super) fn run_for(&mut self, time_us: u64) {

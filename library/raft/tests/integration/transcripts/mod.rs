@@ -76,6 +76,7 @@ transcripts! {
     only_a_voters_later_reply_confirms_a_read
     a_hole_behind_a_filled_one_is_filled_too
     a_hole_is_filled_from_the_disk
+    a_hole_is_filled_once_although_the_read_is_slow
     a_hole_larger_than_an_append_is_filled_piece_by_piece
     a_hole_that_was_compacted_meanwhile_is_not_filled
     a_hole_ends_where_the_stream_has_come_to

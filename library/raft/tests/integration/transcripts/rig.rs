@@ -319,6 +319,7 @@ impl Rig {
         while self.server(id).io.has(Job::LoadEntries) {
             self.complete(id, Job::LoadEntries);
         }
+        self.drain(id);
     }
 
     /// Makes the oldest `count` pending writes durable and sends their messages, without reporting

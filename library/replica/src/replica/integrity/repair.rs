@@ -1,9 +1,9 @@
 //! Repairs a damaged state from the other members. The state machine detects the damage, and
 //! defines the repair requests.
 //!
-//! If no voter has the data, the member keeps requesting it. But it then sends snapshots without
-//! the damaged files, so that followers can still catch up, and request the missing data
-//! themselves.
+//! If no voter has the data, the member keeps requesting it, with backoff. But it then sends
+//! snapshots without the damaged files, so that followers can still catch up, and request the
+//! missing data themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +19,9 @@ use crate::state::Slot;
 /// The number of consecutive repair requests that may repair nothing before `is_overdue` returns
 /// true.
 const OVERDUE_REQUESTS: u64 = 10;
+/// The maximum number of times that the interval between overdue requests is doubled. A peer may
+/// have to search its whole state for data that it lacks.
+const MAX_BACKOFF_DOUBLINGS: u64 = 4;
 
 /// The state of this member's repairs, and of the repair requests that it serves for peers.
 #[derive(Clone, Default, Debug)]
@@ -29,8 +32,11 @@ pub(super) struct Repairs {
     /// The members that have responded that they lack the requested data too, each with the value
     /// of `failed_requests` at its last such response.
     responders: BTreeMap<NodeId, u64>,
-    /// The time to send the next repair request; `None` if nothing is damaged.
+    /// The time to ask the state machine for its next repair request; `None` if nothing is damaged.
     request_at: Option<Time>,
+    /// The next request of an overdue repair, and the time until which it is held back. Any other
+    /// request is for new damage, and is sent without delay.
+    postponed: Option<(Bytes, Time)>,
     /// The latest response from each member, kept until the state machine is available to process
     /// it.
     responses: BTreeMap<NodeId, Bytes>,
@@ -71,7 +77,7 @@ impl Repairs {
     }
 
     /// Sends the state machine's next repair request to all peers, if it has one. Waits between two
-    /// requests, unless the repair has progressed.
+    /// requests, unless the repair has progressed, and ever longer once it is overdue.
     pub(super) fn request_if_due(
         &mut self,
         shared: &mut Shared,
@@ -87,10 +93,21 @@ impl Repairs {
         if has_progressed || request.is_none() {
             self.failed_requests = 0;
             self.responders.clear();
+            self.postponed = None;
         }
         let Some(request) = request else { return };
+        if self.postponed.as_ref().is_some_and(|(it, until)| *it == request && shared.now < *until)
+        {
+            return;
+        }
         self.attempt += 1;
         self.failed_requests += 1;
+        if self.is_overdue() {
+            let doublings = (self.failed_requests - OVERDUE_REQUESTS).min(MAX_BACKOFF_DOUBLINGS);
+            let until = shared.now.after(shared.options.forward_repeat_us << doublings);
+            let next = slot.machine().and_then(|machine| machine.repair_request(self.attempt));
+            self.postponed = next.map(|next| (next, until));
+        }
         shared.broadcast(&PeerMessage::Repair(Repair::Request(request)));
     }
 
