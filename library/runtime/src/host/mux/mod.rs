@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use tenure_net::socket::Socket;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, ReadHalf, WriteHalf};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use self::frame::{Frame, StreamId, invalid};
@@ -75,7 +76,7 @@ impl Client {
     /// Fails if the connection has ended, or `name` exceeds 32 KiB.
     pub(super) fn open(&self, name: &[u8]) -> io::Result<Stream> {
         let id = self.0.lock().open_stream(name)?;
-        Ok(Stream { shared: self.0.clone(), id })
+        Ok(Stream { shared: self.0.clone(), id, permit: None })
     }
 }
 
@@ -160,7 +161,7 @@ impl Driver {
             self.0.lock().on_frame(id, frame)?;
             is_in_use |= !matches!(frame, Frame::Close);
             if let Frame::Open(name) = frame {
-                accept(name, Stream { shared: self.0.clone(), id })?;
+                accept(name, Stream { shared: self.0.clone(), id, permit: None })?;
             }
         }
         buffer.drain(..buffer.len() - rest.len());
@@ -180,6 +181,15 @@ impl Drop for Driver {
 pub(super) struct Stream {
     shared: Shared,
     id: StreamId,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Stream {
+    /// Makes the stream hold `permit` until it is dropped, even if the peer closes it earlier.
+    pub(super) fn holding(mut self, permit: OwnedSemaphorePermit) -> Stream {
+        self.permit = Some(permit);
+        self
+    }
 }
 
 impl AsyncRead for Stream {
