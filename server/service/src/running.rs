@@ -146,8 +146,9 @@ impl Running {
         let interval = options.watch_progress_notify_interval;
         let gauges = metrics.watches.clone();
         let (publish_users, users) = watch::channel(store.users().clone());
+        let stop = stopping.subscribe();
         let (dispatcher, watches, slot) =
-            Dispatcher::new(store.changes(), users.clone(), interval, stopping.subscribe(), gauges);
+            Dispatcher::new(store.changes(), users.clone(), interval, stop, gauges, &mut tasks);
         let pool = BlockingPool::start_on(&host).map_err(thread_error)?;
         let compaction_hashes = Arc::new(CompactionHashes::new(pool.clone()));
         let (readiness, auth_readiness) = watch::channel(AuthReadiness::NotYet);

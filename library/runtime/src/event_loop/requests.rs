@@ -15,7 +15,7 @@ use tenure_replica::{
     Impediment, MemberChange, Replica,
 };
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 use super::backups::{ChunkRequest, EntriesRequest};
 use crate::error::ProposeError;
@@ -130,9 +130,7 @@ impl Callers {
         let (batches, requests) = mpsc::channel(MAX_BATCHES);
         let (responses, ready) = mpsc::unbounded_channel();
         tasks.spawn(collect(single, batches));
-        // This task is not in `tasks`, so that it is not aborted: it ends by itself, after
-        // delivering the last batch.
-        tokio::spawn(distribute(ready));
+        spawn_watched(distribute(ready), tasks);
         (sender, Callers { requests, responses, batch: Vec::new() })
     }
 
@@ -154,6 +152,17 @@ impl Callers {
             let _ = self.responses.send(std::mem::take(&mut self.batch));
         }
     }
+}
+
+/// Spawns `work` so that `tasks` reports its panic, but does not abort it. The task that
+/// distributes responses ends by itself, after delivering the last batch.
+fn spawn_watched(work: impl Future<Output = ()> + Send + 'static, tasks: &mut JoinSet<()>) {
+    let task = tokio::spawn(work);
+    tasks.spawn(async {
+        if let Err(Ok(panic)) = task.await.map_err(JoinError::try_into_panic) {
+            std::panic::resume_unwind(panic);
+        }
+    });
 }
 
 /// Forwards requests to the event loop in batches, until the event loop has ended or all senders
@@ -208,6 +217,17 @@ async fn distribute(mut ready: mpsc::UnboundedReceiver<Vec<Response>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_watched_task_reports_its_panic_and_is_not_aborted() {
+        let mut tasks = JoinSet::new();
+        spawn_watched(async { panic!("a bug") }, &mut tasks);
+        assert!(tasks.join_next().await.expect("a task").is_err_and(|error| error.is_panic()));
+        let (sender, done) = oneshot::channel();
+        spawn_watched(async { sender.send(()).expect("it is awaited") }, &mut tasks);
+        drop(tasks);
+        done.await.expect("the task has run");
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn requests_of_one_scheduler_turn_are_batched() {

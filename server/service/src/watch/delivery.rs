@@ -7,6 +7,7 @@
 use std::mem;
 
 use tokio::sync::mpsc::{self, OwnedPermit};
+use tokio::task::JoinSet;
 
 use crate::watch::hub::Outgoing;
 
@@ -21,10 +22,11 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    /// Starts the task on the current runtime. The task ends after the result has been dropped.
-    pub(super) fn start() -> Delivery {
+    /// Starts the task on the current runtime, in `tasks`, whose owner watches for panics. The task
+    /// ends after the result has been dropped.
+    pub(super) fn start(tasks: &mut JoinSet<()>) -> Delivery {
         let (batches, mut queue) = mpsc::unbounded_channel::<Batch>();
-        tokio::spawn(async move {
+        tasks.spawn(async move {
             while let Some(batch) = queue.recv().await {
                 for (permit, outgoing) in batch {
                     permit.send(outgoing);

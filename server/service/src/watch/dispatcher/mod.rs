@@ -21,6 +21,7 @@ use tenure_store::Users;
 use tenure_store::watch::{Changes, StreamId, WatchBody, WatchBounds, WatchResponse, Watches};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::admission::client_id::ClientId;
@@ -101,13 +102,15 @@ pub(crate) struct Dispatcher {
 
 impl Dispatcher {
     /// Creates a dispatcher. Also returns the `Hub` through which watch streams are opened, and the
-    /// `ChangesSlot` through which the event loop publishes the store's changes.
+    /// `ChangesSlot` through which the event loop publishes the store's changes. The task that
+    /// delivers responses is added to `tasks`.
     pub(crate) fn new(
         first: Changes,
         users: watch::Receiver<Users>,
         notify_interval: Duration,
         stopping: watch::Receiver<bool>,
         counted: WatchGauges,
+        tasks: &mut JoinSet<()>,
     ) -> (Dispatcher, Hub, ChangesSlot) {
         let (hub, commands) = Hub::new();
         let mut pins = Pins::default();
@@ -118,7 +121,7 @@ impl Dispatcher {
             streams: BTreeMap::new(),
             turns: Scheduler::new(0),
             users,
-            delivery: Delivery::start(),
+            delivery: Delivery::start(tasks),
             commands,
             changes,
             pins,

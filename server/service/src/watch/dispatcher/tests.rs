@@ -1,5 +1,8 @@
 //! Tests of the watch dispatcher.
 
+use std::task::{Context, Wake, Waker};
+
+use tenure_runtime::unstable::first_panic;
 use tenure_store::watch::{WatchFilter, WatchRequest};
 use tenure_store::{Caller, Command, Permission, Proof, PutRequest, Store, UserCommand};
 
@@ -16,12 +19,14 @@ async fn the_third_progress_request_is_followed_by_eager_notifications_for_a_sec
     let mut store = Store::new();
     let stopping = watch::Sender::new(false);
     let long = Duration::from_mins(10);
+    let mut tasks = JoinSet::new();
     let (dispatcher, hub, slot) = Dispatcher::new(
         store.changes(),
         no_users(),
         long,
         stopping.subscribe(),
         WatchGauges::default(),
+        &mut tasks,
     );
     tokio::spawn(dispatcher.run());
     let (mut requests, mut responses) = hub.open(None);
@@ -60,8 +65,15 @@ async fn synced_watches_receive_events_that_are_compacted_immediately() {
     let long = Duration::from_mins(10);
     let (ends, _ended) = mpsc::unbounded_channel();
     let counted = WatchGauges::default();
-    let (dispatcher, hub, slot) =
-        Dispatcher::new(store.changes(), no_users(), long, stopping.subscribe(), counted.clone());
+    let mut tasks = JoinSet::new();
+    let (dispatcher, hub, slot) = Dispatcher::new(
+        store.changes(),
+        no_users(),
+        long,
+        stopping.subscribe(),
+        counted.clone(),
+        &mut tasks,
+    );
     dispatcher.spawn(&Host::default(), ends).expect("a thread");
     let request = WatchRequest { key: "k".into(), ..WatchRequest::default() };
     let mut responses = hub.watch(None, vec![request; WATCHES]);
@@ -121,8 +133,15 @@ async fn watches_that_receive_nothing_do_not_delay_the_events_of_another_client(
         let stopping = watch::Sender::new(false);
         let long = Duration::from_mins(10);
         let gauges = WatchGauges::default();
-        let (mut dispatcher, hub, slot) =
-            Dispatcher::new(store.changes(), no_users(), long, stopping.subscribe(), gauges);
+        let mut tasks = JoinSet::new();
+        let (mut dispatcher, hub, slot) = Dispatcher::new(
+            store.changes(),
+            no_users(),
+            long,
+            stopping.subscribe(),
+            gauges,
+            &mut tasks,
+        );
         let clients = Arc::new(MemoryBudget::default());
         let noisy = vec![WatchRequest { key: "noisy".into(), ..request }; 5000];
         let mut noisy = client(&clients, 1).serve(|| hub.watch(None, noisy));
@@ -174,8 +193,15 @@ async fn a_stream_ends_when_its_user_loses_the_permission_or_is_disconnected() {
     let stopping = watch::Sender::new(false);
     let long = Duration::from_mins(10);
     let gauges = WatchGauges::default();
-    let (dispatcher, hub, slot) =
-        Dispatcher::new(store.changes(), users.subscribe(), long, stopping.subscribe(), gauges);
+    let mut tasks = JoinSet::new();
+    let (dispatcher, hub, slot) = Dispatcher::new(
+        store.changes(),
+        users.subscribe(),
+        long,
+        stopping.subscribe(),
+        gauges,
+        &mut tasks,
+    );
     tokio::spawn(dispatcher.run());
     let mut streams = ["ann", "bob", "eve"].map(|name| {
         let caller = Caller::User { name: name.into(), proof: Proof::Certificate };
@@ -200,4 +226,32 @@ async fn a_stream_ends_when_its_user_loses_the_permission_or_is_disconnected() {
     assert_eq!(streams.len(), 1);
     hub.end_streams(&streams);
     assert_eq!(eve.next().await, Err(Error::Revoked));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_of_the_delivery_task_is_reported() {
+    struct Panicking;
+
+    impl Wake for Panicking {
+        fn wake(self: Arc<Self>) {
+            panic!("a broken stream");
+        }
+    }
+
+    let stopping = watch::Sender::new(false);
+    let long = Duration::from_mins(10);
+    let changes = Store::new().changes();
+    let gauges = WatchGauges::default();
+    let mut tasks = JoinSet::new();
+    let (dispatcher, hub, _slot) =
+        Dispatcher::new(changes, no_users(), long, stopping.subscribe(), gauges, &mut tasks);
+    tokio::spawn(dispatcher.run());
+    let (mut requests, mut responses) = hub.open(None);
+    let mut response = std::pin::pin!(responses.next());
+    let waker = Waker::from(Arc::new(Panicking));
+    assert!(response.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    requests.ready().await.expect("it is open");
+    requests.create(WatchRequest { key: "k".into(), ..WatchRequest::default() }, 0);
+    let fault = tokio::time::timeout(long, first_panic(&mut tasks)).await.expect("a fault");
+    assert!(fault.contains("a broken stream"), "{fault}");
 }
