@@ -22,7 +22,8 @@ use crate::{
 /// reads are deferred. Reads beyond this are executed only when their response is needed.
 ///
 /// A session keeps only the reads that were not deferred, so the replicated state depends on which
-/// reads fit a budget. A change of that needs a feature level.
+/// reads fit a budget. A change of that needs a feature level. The test
+/// `the_reads_that_a_session_keeps_are_those_of_the_first_release` pins the present rules.
 pub(crate) const IMMEDIATE_READ_BUDGET: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 /// The number of MVCC records that a delete prefetches at a time. The records are scattered in

@@ -1,7 +1,10 @@
 //! Tests of writes that a client retries because it has not received the response.
 
 use super::*;
-use crate::{Compare, Operand, PutRequest, RangeRequest, Relation, RequestOp, Store, TxnRequest};
+use crate::{
+    Compare, Operand, PutRequest, RangeRequest, Relation, RequestOp, SortOrder, SortTarget, Store,
+    TxnRequest,
+};
 
 struct Client {
     store: Store,
@@ -175,4 +178,73 @@ fn short_responses_are_kept_even_when_there_is_no_space_for_others() {
     apply(&mut client, 2, &long).unwrap();
     apply(&mut client, 3, &put("a")).unwrap();
     assert_eq!(apply(&mut client, 3, &put("a")), Err(Rejection::ResponseNotKept { revision: 3 }));
+}
+
+/// A session keeps a response only if none of its reads was deferred, so which reads are deferred
+/// is part of the replicated state. These cases are those of 0.1.0. If one of them changes, the
+/// members of a mixed cluster diverge: such a change needs a new feature level.
+#[test]
+fn the_reads_that_a_session_keeps_are_those_of_the_first_release() {
+    let mut base = Client::new();
+    // The keys and values of `x` and `z` have 256 KiB together, and `w` has one more byte.
+    let keys = (0..1100).map(|number| (format!("{number:04}"), 0));
+    for (key, len) in keys.chain([("w".into(), 0), ("x".into(), 262_142), ("z".into(), 0)]) {
+        let value = vec![0; len].into();
+        let put = PutRequest { key: key.into(), value, ..PutRequest::default() };
+        base.apply(&Command::put(put)).unwrap();
+    }
+    let range = |key: &'static str, end: &'static str| RangeRequest {
+        key: key.into(),
+        range_end: end.into(),
+        ..RangeRequest::default()
+    };
+    let point = range("0000", "");
+    let count = |end| RangeRequest { count_only: true, ..range("0000", end) };
+    let limited = |end| RangeRequest { limit: 1, ..range("0000", end) };
+    let filtered = |end| RangeRequest { min_mod_revision: 5000, ..range("0000", end) };
+    let past = |request| RangeRequest { revision: 1000, ..request };
+    let last = |sort_target, request| RangeRequest {
+        sort_target,
+        sort_order: SortOrder::Descend,
+        limit: 1,
+        ..request
+    };
+    let keys_only = RangeRequest { keys_only: true, ..range("w", "zz") };
+    let cases = [
+        // A scan may visit 1,024 keys.
+        (true, vec![filtered("1024")]),
+        (false, vec![filtered("1025")]),
+        (true, vec![last(SortTarget::Mod, range("0000", "1024"))]),
+        (false, vec![last(SortTarget::Mod, range("0000", "1025"))]),
+        // These reads need no scan.
+        (true, vec![count("1100")]),
+        (true, vec![limited("1100")]),
+        (true, vec![last(SortTarget::Key, range("0000", "1100"))]),
+        (true, vec![last(SortTarget::Create, range("0000", "1100"))]),
+        // A read may collect 256 KiB, even if it returns less.
+        (true, vec![last(SortTarget::Mod, range("x", "zz"))]),
+        (false, vec![last(SortTarget::Mod, range("w", "zz"))]),
+        (false, vec![point.clone(), last(SortTarget::Mod, range("x", "zz"))]),
+        (true, vec![keys_only]),
+        // Each read takes its count and its result from the budget of the later ones.
+        (true, vec![count("1023"), point.clone()]),
+        (false, vec![count("1024"), point.clone()]),
+        (true, vec![limited("1023"), point.clone()]),
+        (false, vec![limited("1024"), point.clone()]),
+        // Old ranges and sorts by value are deferred, however small they are.
+        (true, vec![past(point.clone())]),
+        (false, vec![past(range("0000", "0001"))]),
+        (false, vec![past(count("0001"))]),
+        (false, vec![last(SortTarget::Value, point)]),
+    ];
+    for (is_kept, reads) in cases {
+        let mut success: Vec<_> = reads.iter().cloned().map(RequestOp::Range).collect();
+        success.push(RequestOp::Put(PutRequest { key: "k".into(), ..PutRequest::default() }));
+        let txn = Command::txn(TxnRequest { success, ..TxnRequest::default() });
+        let once = SessionCommand { session: 7, serial: 1, command: Box::new(txn) };
+        let once = Command::Sessions(once);
+        let mut client = Client { store: base.store.clone() };
+        client.apply(&once).unwrap();
+        assert_eq!(client.apply(&once).is_ok(), is_kept, "{reads:?}");
+    }
 }
