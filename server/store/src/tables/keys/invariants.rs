@@ -15,6 +15,7 @@ pub(crate) fn check(keys: &Keys) {
     check_counters(keys);
     keys.live.check_invariants();
     keys.dead.check_invariants();
+    keys.earlier.check_invariants();
     check_live(keys);
     check_dead(keys);
     check_earlier(keys);

@@ -29,7 +29,6 @@ impl Keys {
         change: Revision,
     ) -> impl Iterator<Item = &'a Record> + use<'a> {
         let [live, dead, earlier] = self.generations_before(interval, change);
-        let earlier = earlier.filter_map(|entry| self.find(entry.revision()));
         merge_by_key(live, merge_by_key(dead, earlier))
             .filter_map(move |last| self.as_of(last, change))
     }
@@ -94,7 +93,7 @@ mod tests {
     use crate::ValueView;
     use crate::tables::keys::record::Change;
 
-    /// Keys whose order a wrong escaping would change.
+    /// Keys that are direct neighbours, or prefixes of each other.
     const KEYS: [&[u8]; 5] = [b"a", b"a\0", b"a\0\0", b"a\0\x01", b"a\x01"];
 
     fn write(keys: &mut Keys, revision: Revision, key: &[u8], deletes: bool) {
@@ -107,6 +106,28 @@ mod tests {
             None => put(revision.main, 1),
         };
         keys.append(Record::new(revision, key, change, keys.newest(key)));
+    }
+
+    /// The memory budget counts each tombstone once, so the index must not have a copy of it.
+    #[test]
+    fn earlier_generations_share_their_tombstones_with_the_history() {
+        let mut keys = Keys::new();
+        // Each key has enough generations to fill several inner nodes of the tree.
+        for step in 0..6_000 {
+            let revision = Revision { main: keys.revision() + 1, sub: 0 };
+            write(&mut keys, revision, KEYS[step % 3], true);
+            keys.advance_revision();
+        }
+        for (compact_revision, count) in [(2, 999), (3_002, 499), (5_990, 1)] {
+            keys.compact(compact_revision).expect("the revision is there");
+            crate::tables::keys::invariants::check(&keys);
+            for key in &KEYS[..3] {
+                assert_eq!(keys.earlier.count(&Interval::Point(key)), count);
+            }
+            for entry in keys.earlier.0.iter() {
+                assert!(keys.find(entry.revision()).is_some_and(|it| it.is_same(entry)));
+            }
+        }
     }
 
     proptest! {

@@ -4,65 +4,58 @@
 //! each key is in the tree of present or of deleted keys. With the earlier ones in a third tree,
 //! the keys that existed at an old revision are found without reading any of their versions.
 
-use super::{Existing, Tree};
+use super::{Duplicates, Existing, Target, Tree};
 use crate::Revision;
 use crate::tables::keys::interval::Interval;
-use crate::tables::keys::record::{Change, Record};
+use crate::tables::keys::record::Record;
 
-/// The tombstones that are not the newest record of their key, ordered by key and revision. A tree
-/// has one record for each key, so the entries are copies whose keys end with their revisions.
+/// The tombstones that are not the newest record of their key, ordered by key and revision. They
+/// are shared with the history, because the memory budget counts each record once.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EarlierGenerations(pub(crate) Tree);
 
 impl EarlierGenerations {
+    /// Adds a tombstone, which must be newer than the others of its key.
     pub(crate) fn insert(&mut self, tombstone: &Record) {
-        // The link to the original passes on its create revision.
-        let key = entry_key(tombstone);
-        self.0.insert(Record::new(tombstone.revision(), &key, Change::Delete, Some(tombstone)));
+        self.0.insert_with(tombstone.clone(), Duplicates::Kept);
     }
 
+    /// Removes a tombstone, which must be the oldest one of its key.
     pub(crate) fn remove(&mut self, tombstone: &Record) {
-        self.0.remove(&entry_key(tombstone));
+        let rank = self.0.root.rank(tombstone.key());
+        let removed = self.0.remove_target(Target::Rank(rank));
+        assert!(
+            removed.is_some_and(|it| it.revision() == tombstone.revision()),
+            "the generations of a key are compacted in order"
+        );
     }
 
-    /// Like [`Tree::existing`]. Each entry has the revision and the create revision of its
-    /// tombstone, but not the key.
+    /// Like [`Tree::existing`].
     pub(crate) fn existing<F: Fn(&Record) -> bool>(
         &self,
         interval: &Interval<'_>,
         change: Revision,
         tie_break: F,
     ) -> Existing<'_, F> {
-        with_entry_keys(interval, |entries| self.0.existing(entries, change, tie_break))
+        without_point(interval, |interval| self.0.existing(interval, change, tie_break))
     }
 
-    /// The number of entries for the keys in `interval`.
+    /// The number of tombstones of the keys in `interval`.
     pub(crate) fn count(&self, interval: &Interval<'_>) -> usize {
-        with_entry_keys(interval, |entries| self.0.count(entries))
+        without_point(interval, |interval| self.0.count(interval))
+    }
+
+    /// Panics if a node violates an invariant.
+    pub(crate) fn check_invariants(&self) {
+        self.0.root.check_invariants(Duplicates::Kept);
     }
 }
 
-/// Calls `read` with the range of the entries that belong to the keys in `interval`.
-fn with_entry_keys<T>(interval: &Interval<'_>, read: impl FnOnce(&Interval<'_>) -> T) -> T {
-    let start = escape(interval.start());
-    let end = match interval {
-        Interval::Point(_) => [&start[..], &ESCAPED_ZERO].concat(),
-        Interval::Span(_, end) => escape(end),
-        Interval::From(_) => return read(&Interval::From(&start)),
-    };
-    read(&Interval::Span(&start, &end))
-}
-
-/// The end of a key in an entry. It sorts before any continuation of that key.
-const TERMINATOR: [u8; 2] = [0, 0];
-const ESCAPED_ZERO: [u8; 2] = [0, 1];
-
-/// Encodes a key so that it keeps its order, and has no [`TERMINATOR`].
-fn escape(key: &[u8]) -> Vec<u8> {
-    key.split(|&byte| byte == 0).collect::<Vec<_>>().join(&ESCAPED_ZERO[..])
-}
-
-fn entry_key(tombstone: &Record) -> Vec<u8> {
-    let Revision { main, sub } = tombstone.revision();
-    [&escape(tombstone.key())[..], &TERMINATOR, &main.to_be_bytes(), &sub.to_be_bytes()].concat()
+/// Calls `read` with `interval`, but with a span in place of a point, for which a tree would find
+/// only one record.
+fn without_point<T>(interval: &Interval<'_>, read: impl FnOnce(&Interval<'_>) -> T) -> T {
+    match interval {
+        Interval::Point(key) => read(&Interval::Span(key, &[key, &[0][..]].concat())),
+        Interval::Span(..) | Interval::From(_) => read(interval),
+    }
 }

@@ -17,8 +17,9 @@ mod walk;
 
 pub(crate) use by_creation::{ByCreation, Order};
 pub(crate) use existing::Existing;
-use node::Child;
+use node::{Child, Target};
 pub(crate) use range::Range;
+use sorted::Duplicates;
 pub(super) use sorted::{common_bytes, head};
 use sum::Sum;
 pub(crate) use walk::Walk;
@@ -27,7 +28,8 @@ use super::interval::Interval;
 use super::record::Record;
 use crate::Revision;
 
-/// A persistent B+ tree with at most one MVCC record (a put or a tombstone) per key.
+/// A persistent B+ tree with at most one MVCC record (a put or a tombstone) per key. Only the
+/// tree of [`generations`] has several.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tree {
     root: Child,
@@ -50,8 +52,12 @@ impl Tree {
 
     /// Inserts a record, and returns the record of the same key that it replaces, if any.
     pub(crate) fn insert(&mut self, record: Record) -> Option<Record> {
+        self.insert_with(record, Duplicates::Replaced)
+    }
+
+    fn insert_with(&mut self, record: Record, duplicates: Duplicates) -> Option<Record> {
         let added = Sum::from_record(&record);
-        let (old, split) = self.root.insert(record, added);
+        let (old, split) = self.root.insert(record, added, duplicates);
         if let Some(right) = split {
             self.root.grow(right);
         }
@@ -61,7 +67,11 @@ impl Tree {
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Record> {
         // Nothing is copied for a key that is not there.
         self.get(key)?;
-        let removed = self.root.remove(key);
+        self.remove_target(Target::Key(key))
+    }
+
+    fn remove_target(&mut self, target: Target<'_>) -> Option<Record> {
+        let removed = self.root.remove(target);
         self.root.shrink();
         removed
     }
@@ -134,7 +144,7 @@ impl Tree {
 
     /// Panics if a node violates an invariant.
     pub(super) fn check_invariants(&self) {
-        self.root.check_invariants();
+        self.root.check_invariants(Duplicates::Replaced);
     }
 }
 

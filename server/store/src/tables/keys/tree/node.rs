@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::sorted::{Keyed, MAX_WIDTH, MIN_WIDTH, Sorted, common_bytes};
+use super::sorted::{Duplicates, Keyed, MAX_WIDTH, MIN_WIDTH, Sorted, common_bytes};
 use super::sum::Sum;
 use crate::tables::keys::record::Record;
 
@@ -17,7 +17,7 @@ pub(super) enum Node {
 #[derive(Debug, Clone)]
 pub(super) struct Child {
     /// The separator key: above all keys of the previous child, and not above any key of this
-    /// child.
+    /// child. If duplicates are kept, it may also equal keys of the previous child.
     from: Arc<[u8]>,
     pub(super) sum: Sum,
     pub(super) node: Arc<Node>,
@@ -28,6 +28,14 @@ pub(super) struct Replaced {
     pub(super) record: Record,
     /// The record's summary, which is decoded once for all levels of the tree.
     sum: Sum,
+}
+
+/// The record to remove from a subtree.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    Key(&'a [u8]),
+    /// The record that has this many records before it.
+    Rank(usize),
 }
 
 impl Keyed for Record {
@@ -48,9 +56,21 @@ impl Default for Child {
     }
 }
 
-/// Returns the index of the child whose subtree has, or would have, `key`.
+/// Returns the index of the last child whose subtree has, or would have, `key`.
 pub(super) fn position(children: &Sorted<Child>, key: &[u8]) -> usize {
-    children.search(key).unwrap_or_else(|next| next.saturating_sub(1))
+    children.count_through(key).saturating_sub(1)
+}
+
+/// Returns the index of the child that has the record with `rank` records before it, and the
+/// record's rank within that child.
+fn locate(children: &Sorted<Child>, mut rank: usize) -> (usize, usize) {
+    for (at, child) in children.iter().enumerate() {
+        if rank < child.sum.records {
+            return (at, rank);
+        }
+        rank -= child.sum.records;
+    }
+    unreachable!("a rank is below the number of records")
 }
 
 impl Child {
@@ -94,9 +114,9 @@ impl Child {
         let mut before = 0;
         loop {
             match &**node {
-                Node::Leaf(records) => return before + records.search(key).unwrap_or_else(|at| at),
+                Node::Leaf(records) => return before + records.count_below(key),
                 Node::Inner(children) => {
-                    let at = position(children, key);
+                    let at = children.count_below(key).saturating_sub(1);
                     before +=
                         children.iter().take(at).map(|child| child.sum.records).sum::<usize>();
                     node = &children[at].node;
@@ -106,18 +126,14 @@ impl Child {
     }
 
     /// Returns the record that has `rank` records before it.
-    pub(super) fn at_rank(&self, mut rank: usize) -> &Record {
-        let children = match &*self.node {
-            Node::Leaf(records) => return &records[rank],
-            Node::Inner(children) => children,
-        };
-        for child in children.iter() {
-            if rank < child.sum.records {
-                return child.at_rank(rank);
+    pub(super) fn at_rank(&self, rank: usize) -> &Record {
+        match &*self.node {
+            Node::Leaf(records) => &records[rank],
+            Node::Inner(children) => {
+                let (at, rank) = locate(children, rank);
+                children[at].at_rank(rank)
             }
-            rank -= child.sum.records;
         }
-        unreachable!("a rank is below the number of records")
     }
 
     /// Inserts a record, whose summary is `added`, into this subtree. Returns the record that it
@@ -126,8 +142,9 @@ impl Child {
         &mut self,
         record: Record,
         added: Sum,
+        duplicates: Duplicates,
     ) -> (Option<Replaced>, Option<Child>) {
-        let (old, split) = Arc::make_mut(&mut self.node).insert(record, added);
+        let (old, split) = Arc::make_mut(&mut self.node).insert(record, added, duplicates);
         match &old {
             None if split.is_none() => self.sum.add(added),
             Some(old) if old.sum == added => {}
@@ -136,8 +153,8 @@ impl Child {
         (old, split)
     }
 
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Record> {
-        let removed = Arc::make_mut(&mut self.node).remove(key)?;
+    pub(super) fn remove(&mut self, target: Target<'_>) -> Option<Record> {
+        let removed = Arc::make_mut(&mut self.node).remove(target)?;
         self.sum = self.sum.without(&removed).unwrap_or_else(|| self.node.sum());
         Some(removed)
     }
@@ -176,16 +193,16 @@ impl Child {
     }
 
     /// Panics if an invariant is violated.
-    pub(super) fn check_invariants(&self) {
+    pub(super) fn check_invariants(&self, duplicates: Duplicates) {
         assert!(self.sum == self.node.sum(), "a node knows what is below it");
         match &*self.node {
-            Node::Leaf(records) => records.check_invariants(),
+            Node::Leaf(records) => records.check_invariants(duplicates),
             Node::Inner(children) => {
-                children.check_invariants();
+                children.check_invariants(duplicates);
                 for child in children.iter() {
                     let is_right = (MIN_WIDTH..=MAX_WIDTH).contains(&child.node.width());
                     assert!(is_right, "no node is too narrow or too wide");
-                    child.check_invariants();
+                    child.check_invariants(duplicates);
                 }
             }
         }
@@ -214,8 +231,17 @@ impl Node {
         }
     }
 
-    fn insert(&mut self, record: Record, added: Sum) -> (Option<Replaced>, Option<Child>) {
+    fn insert(
+        &mut self,
+        record: Record,
+        added: Sum,
+        duplicates: Duplicates,
+    ) -> (Option<Replaced>, Option<Child>) {
         match self {
+            Self::Leaf(records) if duplicates == Duplicates::Kept => {
+                let at = records.count_through(record.key());
+                (None, records.insert(at, record).map(|right| after(records, right)))
+            }
             Self::Leaf(records) => match records.search(record.key()) {
                 Ok(at) => {
                     let record = mem::replace(&mut records[at], record);
@@ -229,18 +255,27 @@ impl Node {
                     let from = (*record.key()).into();
                     children.replace_first(Child { from, ..children[0].clone() });
                 }
-                let (old, split) = children[at].insert(record, added);
+                let (old, split) = children[at].insert(record, added, duplicates);
                 (old, split.and_then(|right| children.insert(at + 1, right)).map(above))
             }
         }
     }
 
-    fn remove(&mut self, key: &[u8]) -> Option<Record> {
+    fn remove(&mut self, target: Target<'_>) -> Option<Record> {
         match self {
-            Self::Leaf(records) => records.search(key).ok().map(|at| records.remove(at)),
+            Self::Leaf(records) => match target {
+                Target::Key(key) => records.search(key).ok().map(|at| records.remove(at)),
+                Target::Rank(rank) => Some(records.remove(rank)),
+            },
             Self::Inner(children) => {
-                let at = position(children, key);
-                let removed = children[at].remove(key);
+                let (at, target) = match target {
+                    Target::Key(key) => (position(children, key), target),
+                    Target::Rank(rank) => {
+                        let (at, rank) = locate(children, rank);
+                        (at, Target::Rank(rank))
+                    }
+                };
+                let removed = children[at].remove(target);
                 if children[at].node.width() < MIN_WIDTH {
                     widen(children, at);
                 }
@@ -255,7 +290,7 @@ impl Node {
 fn after(left: &Sorted<Record>, right: Sorted<Record>) -> Child {
     let last = left[left.len() - 1].key();
     let first = right[0].key();
-    let from = first[..=common_bytes(last, first)].into();
+    let from = first.get(..=common_bytes(last, first)).unwrap_or(first).into();
     Child::new(from, Node::Leaf(right))
 }
 

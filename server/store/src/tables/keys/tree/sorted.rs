@@ -5,7 +5,7 @@
 //! bytes of each key. These bytes decide nearly every comparison. (Graefe, "Modern B-Tree
 //! Techniques", 2011, §3.6, calls them poor man's normalized keys.)
 
-use std::ops::{Index, IndexMut};
+use std::ops::{Index, IndexMut, Range};
 use std::{mem, slice};
 
 /// The maximum number of entries in a node.
@@ -24,6 +24,15 @@ const PREFIX_BYTES: usize = 68;
 /// An entry of a node, which has a key: a record in a leaf, or a child in an inner node.
 pub(super) trait Keyed {
     fn key(&self) -> &[u8];
+}
+
+/// The treatment of a record whose key is already in the tree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Duplicates {
+    /// The record replaces the old one.
+    Replaced,
+    /// The record is placed after the old ones.
+    Kept,
 }
 
 /// The entries of one node in key order, at most [`MAX_WIDTH`], with the data for a fast search.
@@ -80,12 +89,32 @@ impl<T: Keyed> Sorted<T> {
         )
     }
 
-    /// Returns the index of `key` (`Ok`) or its insertion point (`Err`). Compares the cached four
-    /// bytes of each key (`heads`) first, and reads a whole key only on a tie.
+    /// Returns the index of `key` (`Ok`) or its insertion point (`Err`).
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let Some(shared) = self.shared() else { return Err(0) };
+        let Range { start, end } = self.ties(key);
+        let found = self.entries[start..end].binary_search_by(|entry| entry.key().cmp(key));
+        found.map(|at| start + at).map_err(|at| start + at)
+    }
+
+    /// Returns the number of entries whose keys are below `key`.
+    pub(super) fn count_below(&self, key: &[u8]) -> usize {
+        let ties = self.ties(key);
+        ties.start + self.entries[ties].partition_point(|entry| entry.key() < key)
+    }
+
+    /// Returns the number of entries whose keys are at most `key`.
+    pub(super) fn count_through(&self, key: &[u8]) -> usize {
+        let ties = self.ties(key);
+        ties.start + self.entries[ties].partition_point(|entry| entry.key() <= key)
+    }
+
+    /// Returns the entries that the cached four bytes of each key (`heads`) cannot tell from `key`.
+    /// Only their whole keys have to be read: earlier keys are below `key`, and later ones above.
+    #[inline]
+    fn ties(&self, key: &[u8]) -> Range<usize> {
+        let Some(shared) = self.shared() else { return 0..0 };
         let Some(rest) = key.strip_prefix(shared) else {
-            return Err(if key < shared { 0 } else { self.len() });
+            return if key < shared { 0..0 } else { self.len()..self.len() };
         };
         let all = &self.heads[..self.len()];
         let wanted = short_head(rest);
@@ -93,8 +122,7 @@ impl<T: Keyed> Sorted<T> {
         // Summing `u32`s lets the compiler compare twice as many heads at once as `count` would.
         let from = all.iter().map(|&other| u32::from(other < wanted)).sum::<u32>() as usize;
         let alike = all[from..].iter().take_while(|&&other| other == wanted).count();
-        let found = self.entries[from..from + alike].binary_search_by(|entry| entry.key().cmp(key));
-        found.map(|at| from + at).map_err(|at| from + at)
+        from..from + alike
     }
 
     /// Inserts an entry at the insertion point that [`Self::search`] returned. If the node
@@ -165,12 +193,10 @@ impl<T: Keyed> Sorted<T> {
     }
 
     /// Panics if an invariant is violated.
-    pub(super) fn check_invariants(&self) {
+    pub(super) fn check_invariants(&self, duplicates: Duplicates) {
         let keys = || self.entries.iter().map(T::key);
-        assert!(
-            keys().zip(keys().skip(1)).all(|(key, next)| key < next),
-            "the keys of a node ascend"
-        );
+        let ascends = |key, next| key < next || key == next && duplicates == Duplicates::Kept;
+        assert!(keys().is_sorted_by(|&key, &next| ascends(key, next)), "the keys of a node ascend");
         for (key, &number) in keys().zip(&self.heads) {
             let shared = self.shared().expect("there is a key");
             assert!(
