@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use tenure_net::socket;
 use tenure_net::tls::{self, Stream, Tls};
-use tenure_store::znodes::{Code, ImportStep, Kind, Node, Stat};
+use tenure_store::znodes::{Code, ImportStep, Kind, Node, Stat, perms};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -15,6 +15,7 @@ use crate::options::Address;
 use crate::permission::Permission;
 use crate::wire::jute::{Reader, put_acl_entry, put_bytes, put_frame, put_list, put_nullable};
 use crate::wire::opcode;
+use crate::wire::response::put_multi_header;
 
 const SESSION_TIMEOUT_MS: i32 = 10_000;
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -283,6 +284,30 @@ impl Client {
         self.call(opcode::DELETE, &put, |_| Some(())).await
     }
 
+    /// Creates and deletes the znode `path` `count` times, in one multi, which advances the
+    /// sequence counter of its parent by `count`. Fails as [`Client::create`] and
+    /// [`Client::delete`] do.
+    pub async fn create_and_delete(&mut self, path: &str, count: u32) -> Result<(), ClientError> {
+        let open = [Permission { perms: perms::ALL, scheme: "world".into(), id: "anyone".into() }];
+        let put = |out: &mut Vec<u8>| {
+            for _ in 0..count {
+                put_multi_header(opcode::CREATE, false, -1, out);
+                put_bytes(path.as_bytes(), out);
+                put_nullable(None, out);
+                put_acl(&open, out);
+                out.put_i32(0);
+                put_multi_header(opcode::DELETE, false, -1, out);
+                put_bytes(path.as_bytes(), out);
+                out.put_i32(-1);
+            }
+            put_multi_header(-1, true, -1, out);
+        };
+        match self.call(opcode::MULTI, &put, multi_error).await? {
+            0 => Ok(()),
+            error => Err(ClientError::Refused(error)),
+        }
+    }
+
     pub(crate) async fn import(&mut self, step: &ImportStep) -> Result<(), ClientError> {
         let mut bytes = Vec::new();
         step.encode(&mut bytes);
@@ -318,6 +343,34 @@ fn put_acl(acl: &[Permission], out: &mut Vec<u8>) {
     });
 }
 
+/// Returns the error with which a multi was aborted, or 0. All results of an aborted multi are
+/// errors, and those before the failed operation have the code 0.
+fn multi_error(reader: &mut Reader) -> Option<i32> {
+    while let (opcode::ERROR, false, _) = (reader.int()?, reader.boolean()?, reader.int()?) {
+        let error = reader.int()?;
+        if error != 0 {
+            return Some(error);
+        }
+    }
+    Some(0)
+}
+
 fn text(reader: &mut Reader) -> Option<String> {
     Some(String::from_utf8_lossy(&reader.bytes()?).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_aborted_multi_has_the_error_of_its_failed_operation() {
+        let mut out = Vec::new();
+        for error in [0, Code::NoAuth as i32, Code::RuntimeInconsistency as i32] {
+            put_multi_header(opcode::ERROR, false, error, &mut out);
+            out.put_i32(error);
+        }
+        put_multi_header(-1, true, -1, &mut out);
+        assert_eq!(multi_error(&mut Reader(out.into())), Some(Code::NoAuth as i32));
+    }
 }

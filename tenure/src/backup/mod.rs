@@ -8,6 +8,7 @@ mod progress;
 mod restore;
 mod verify;
 mod znode_changes;
+mod znode_counters;
 mod znode_restore;
 
 use std::ffi::OsString;

@@ -2,7 +2,8 @@
 //!
 //! The backup's tree and the cluster's are walked together, depth first. The writes are ordinary
 //! requests, so ACLs apply and watchers see them. Each is conditional on the version that was
-//! compared, and the command can be repeated.
+//! compared, and the command can be repeated. The [sequence counters](super::znode_counters) come
+//! last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +12,8 @@ use tenure_ctl::KeyRestore;
 use tenure_store::znodes::{CONFIG_PATH, Kind, Node, QUOTA_PATH, Tree, parent_path};
 use tenure_zookeeper::{Client, ClientError, Code, Permission};
 
+use super::znode_counters;
 use crate::stdout;
-
-/// The number of digits at the end of a sequential znode's name.
-const SEQUENCE_DIGITS: usize = 10;
 
 /// Whether the path of any znode other than the built-in ones has `prefix`.
 pub(super) fn has_prefix(tree: &Tree, prefix: &[u8]) -> bool {
@@ -47,13 +46,23 @@ pub(super) async fn restore(
     }
     let steps = vec![("/".to_owned(), Step::Visit)];
     let mut walk = Walk { client, how, backup, prefix, steps, counts: BTreeMap::new() };
+    let mut parents = Vec::new();
     while let Some((path, step)) = walk.steps.pop() {
         let result = match step {
-            Step::Visit => walk.visit(&path).await,
+            Step::Visit => {
+                let old = backup.get(path.as_bytes());
+                parents.extend(old.filter(|old| znode_counters::may_be_in_use(backup, old)));
+                walk.visit(&path).await
+            }
             Step::Descend => walk.descend(&path).await.map(|()| None),
             Step::Delete { version, kept } => walk.delete(&path, version, kept).await.map(Some),
         };
         walk.report(&path, result)?;
+    }
+    if how.apply {
+        for old in parents {
+            znode_counters::restore(walk.client, old).await?;
+        }
     }
     walk.finish()
 }
@@ -119,7 +128,7 @@ impl Walk<'_> {
         if refusal(&present) == Some(Code::NoNode) {
             let Some(old) = old else { return Ok(None) };
             self.schedule(path, Step::Descend);
-            return self.create(path, old).await.map(Some);
+            return self.create(old).await.map(Some);
         }
         if let Ok(stat) = &present
             && self.how.prune
@@ -171,18 +180,12 @@ impl Walk<'_> {
         self.steps.push((path.to_owned(), step));
     }
 
-    async fn create(&mut self, path: &str, old: &Node) -> Result<Action, ClientError> {
+    async fn create(&mut self, old: &Node) -> Result<Action, ClientError> {
         if let Kind::Ephemeral(_) = old.kind() {
             return Ok(Action::SkipEphemeral);
         }
         if self.how.apply {
             self.client.create_copy(old).await?;
-        }
-        if self.backup.children(old).any(is_sequential) {
-            eprintln!(
-                "Warning: the sequence numbers below {path} begin again, so new sequential znodes \
-                 may sort before the restored ones, or fail with NodeExists"
-            );
         }
         Ok(Action::Create)
     }
@@ -286,10 +289,6 @@ fn refusal<T>(result: &Result<T, ClientError>) -> Option<Code> {
 
 fn join(parent: &str, name: &[u8]) -> String {
     format!("{}/{}", parent.trim_end_matches('/'), String::from_utf8_lossy(name))
-}
-
-fn is_sequential(name: &[u8]) -> bool {
-    name.last_chunk::<SEQUENCE_DIGITS>().is_some_and(|end| end.iter().all(u8::is_ascii_digit))
 }
 
 /// Whether the znode shows the usage of a quota, which the server computes at each read.

@@ -16,6 +16,7 @@ const MULTI: i32 = 14;
 const CREATE_CONTAINER: i32 = 19;
 const CREATE_TTL: i32 = 21;
 const EPHEMERAL: i32 = 1;
+const SEQUENTIAL: i32 = 2;
 /// The integer -1, which stands for any version, and for null data.
 const MINUS_ONE: &[u8] = &[0xff; 4];
 /// The size of a request's length, xid and opcode.
@@ -203,6 +204,34 @@ async fn data_and_acls_are_restored_and_ephemerals_are_left_alone() {
     assert_eq!(setup.zk(&reads).await, before);
     assert_eq!(actions(&restore("--apply --prune").await), planned[3..]);
     assert_eq!(setup.zk(&["ls /app", "get /other"]).await, "db\nmode\nused\nnew\n");
+}
+
+#[tokio::test]
+async fn a_restored_parent_continues_its_sequence() {
+    let setup = Setup::new().await;
+    setup.zk(&["create /app", "create /app/ids", "create /app/queue"]).await;
+    let mut session = Session::open(setup.port, 40_000, None).await;
+    // The counter of `/app/ids` is too high to be restored with one request.
+    let churn = [create("/app/ids/a", b"", 0), delete("/app/ids/a")];
+    let item = create("/app/queue/n", b"", SEQUENTIAL);
+    for request in std::iter::repeat_n(multi(&vec![churn; 100].concat()), 15).chain([
+        item.clone(),
+        item.clone(),
+        delete("/app/queue/n0000000000"),
+    ]) {
+        assert_eq!(session.call(&request).await, 0);
+    }
+    let to = setup.mark("key").await;
+    setup.zk(&["delete /app/ids", "delete /app/queue/n0000000001", "delete /app/queue"]).await;
+
+    // The second run has nothing to add.
+    for _ in 0..2 {
+        setup.restore(&to, "--prefix=/app --apply").await.expect("a restore");
+    }
+    assert_eq!(session.call(&item).await, 0);
+    assert_eq!(session.call(&create("/app/ids/n", b"", SEQUENTIAL)).await, 0);
+    let names = setup.zk(&["ls /app/queue", "ls /app/ids"]).await;
+    assert_eq!(names, "n0000000001\nn0000000002\nn0000001500\n");
 }
 
 #[tokio::test]

@@ -142,7 +142,7 @@ fn put_header(xid: i32, zxid: i64, error: Option<Code>, out: &mut Vec<u8>) {
     out.put_i32(error.map_or(0, |code| code as i32));
 }
 
-fn put_multi_header(opcode: i32, is_end: bool, error: i32, out: &mut Vec<u8>) {
+pub(crate) fn put_multi_header(opcode: i32, is_end: bool, error: i32, out: &mut Vec<u8>) {
     out.put_i32(opcode);
     out.put_u8(is_end.into());
     out.put_i32(error);
