@@ -9,7 +9,7 @@ use tenure_api::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use tenure_api::pb::mvccpb;
 use tenure_connection::retry::{had_no_effect, is_transient};
-use tenure_connection::{Connection, Dialer, Failover, MIN_PING_INTERVAL};
+use tenure_connection::{Connection, DEV_PORT, Dialer, Failover, MIN_PING_INTERVAL};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
@@ -19,8 +19,6 @@ use crate::{ClientError, Credentials};
 
 /// The delay before the next member is tried.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// The client endpoints of the cluster that `tenure dev` starts.
-const DEV_ENDPOINTS: &str = "127.0.0.1:22379,127.0.0.1:22381,127.0.0.1:22383";
 /// The timeout for connecting, and for the acknowledgement of a keep-alive ping.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -129,8 +127,10 @@ impl Client {
     ///
     /// [`ClientError::Endpoint`] if an endpoint is invalid.
     pub fn from_environment() -> Result<Client, ClientError> {
-        let endpoints = std::env::var("TENURE_ENDPOINTS");
-        Client::new(endpoints.as_deref().unwrap_or(DEV_ENDPOINTS).split(','))
+        match std::env::var("TENURE_ENDPOINTS") {
+            Ok(endpoints) => Client::new(endpoints.split(',')),
+            Err(_) => Client::new([0, 2, 4].map(|step| format!("127.0.0.1:{}", DEV_PORT + step))),
+        }
     }
 
     /// Waits until the member that this client uses has applied every write, from any client, that

@@ -37,7 +37,7 @@ pub(crate) struct DevArguments {
     data: PathBuf,
     /// The first of nine ports: for each member, one each for etcd's clients, peers and ZooKeeper's
     /// clients
-    #[arg(long, value_name = "PORT", default_value_t = 22379,
+    #[arg(long, value_name = "PORT", default_value_t = tenure_connection::DEV_PORT,
           value_parser = clap::value_parser!(u16).range(1..=i64::from(plan::LAST_BASE_PORT)))]
     base_port: u16,
     /// Restart a member when it dies

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tenure_api::ApiError;
 use tenure_api::error::REASON;
-use tenure_connection::{Dialer, Token, retry};
+use tenure_connection::{DEV_PORT, Dialer, Token, retry};
 use tokio::sync::oneshot;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
@@ -237,7 +237,7 @@ fn unreachable_message(failures: &[String]) -> String {
         "no endpoint answers\n  {lines}\n\
          Is a member running there? --endpoints or TENURE_ENDPOINTS selects other endpoints.\n\
          `tenure dev` starts three members on this machine; by default, the first one listens on \
-         127.0.0.1:22379."
+         127.0.0.1:{DEV_PORT}."
     )
 }
 

@@ -219,7 +219,7 @@ async fn error_names_the_unreachable_endpoint() {
         "{text}"
     );
     assert!(text.contains("https://127.0.0.1:1: Connection refused"), "{text}");
-    assert!(text.contains("tenure dev") && text.contains("127.0.0.1:22379"), "{text}");
+    assert!(text.contains("tenure dev") && text.contains(&format!(":{DEV_PORT}")), "{text}");
 }
 
 #[tokio::test]
