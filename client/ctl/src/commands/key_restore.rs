@@ -203,7 +203,8 @@ impl Writer<'_> {
                     .await
             };
             let ttl_s = self.connection.request(ask).await?.get_ref().ttl;
-            self.leases.insert(id, ttl_s > 0);
+            // The TTL is rounded down, so it is 0 in a lease's last second. An ended lease has -1.
+            self.leases.insert(id, ttl_s >= 0);
         }
         Ok(id == 0 || self.leases[&id])
     }
@@ -243,8 +244,13 @@ impl Writer<'_> {
             }
             (result, _) => result,
         };
-        if let Err(status) = result {
-            self.fail(&present.key, &describe(&status));
+        match result {
+            Ok(()) => {}
+            // The lease has ended since it was checked.
+            Err(status) if status.message() == ApiError::LeaseNotFound.message() => {
+                self.report(Action::SkipExpired, &present.key)?;
+            }
+            Err(status) => self.fail(&present.key, &describe(&status)),
         }
         Ok(())
     }
@@ -415,4 +421,66 @@ fn is_too_large(status: &Status) -> bool {
 
 fn is_same(one: &KeyValue, other: &KeyValue) -> bool {
     (&one.value, one.lease) == (&other.value, other.lease)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use tenure_api::pb::etcdserverpb::LeaseTimeToLiveResponse;
+    use tokio::net::TcpListener;
+    use tonic::body::Body;
+    use tonic::codegen::http;
+    use tonic::server::Grpc;
+    use tonic::transport::Server;
+    use tonic::transport::server::TcpIncoming;
+    use tower::service_fn;
+
+    use super::*;
+
+    /// Restores a leased key into an empty server, which reports `ttl` for the lease, and rejects
+    /// transactions with `rejection`. Returns whether the server has received a transaction.
+    async fn restore(ttl: i64, rejection: Option<ApiError>) -> Result<bool, String> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let endpoints = vec![listener.local_addr().expect("an address").to_string()];
+        let has_written = Arc::new(AtomicBool::new(false));
+        let seen = Arc::clone(&has_written);
+        let service = service_fn(move |request: http::Request<Body>| {
+            // The default is an empty message, which is a valid response of every method.
+            let mut response = Ok(LeaseTimeToLiveResponse::default());
+            if request.uri().path().ends_with("/LeaseTimeToLive") {
+                response =
+                    Ok(LeaseTimeToLiveResponse { ttl, ..LeaseTimeToLiveResponse::default() });
+            } else if request.uri().path().ends_with("/Txn") {
+                seen.store(true, Ordering::Relaxed);
+                response = rejection.map_or(response, |error| Err(Status::from(error)));
+            }
+            let respond = service_fn(move |_: tonic::Request<()>| {
+                std::future::ready(response.clone().map(tonic::Response::new))
+            });
+            let mut grpc = Grpc::new(tonic_prost::ProstCodec::default());
+            async move { Ok::<_, Infallible>(grpc.unary(respond, request).await) }
+        });
+        tokio::spawn(Server::builder().serve_with_incoming(service, TcpIncoming::from(listener)));
+
+        let options = Options { endpoints, ..Options::from_defaults() };
+        let old = KeyValue { key: "lock".into(), lease: 7, ..KeyValue::default() };
+        let how = KeyRestore { apply: true, only_missing: false, prune: false };
+        how.run(&options, b"lock", &mut [Ok(old)].into_iter()).await?;
+        Ok(has_written.load(Ordering::Relaxed))
+    }
+
+    #[tokio::test]
+    async fn a_key_is_restored_in_the_last_second_of_its_lease() {
+        assert_eq!(restore(0, None).await, Ok(true));
+        assert_eq!(restore(-1, None).await, Ok(false));
+    }
+
+    #[tokio::test]
+    async fn a_lease_that_ends_before_the_write_does_not_fail_the_restore() {
+        assert_eq!(restore(1, Some(ApiError::LeaseNotFound)).await, Ok(true));
+        assert!(restore(1, Some(ApiError::PermissionDenied)).await.is_err());
+    }
 }
