@@ -19,9 +19,11 @@ use super::{Failure, exit};
 /// The delay before a request is retried after its endpoints were unavailable.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+mod hedging;
 mod preface;
 mod retrying;
 
+pub(crate) use hedging::{first_success, request_hedged, retry_until_answered};
 pub(crate) use retrying::RetryingConnection;
 pub(crate) use tenure_connection::Connection;
 
@@ -135,19 +137,6 @@ pub(crate) async fn retry_while_unavailable<T>(
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-}
-
-/// Like [`retry_while_unavailable`], for an idempotent call that should return promptly. An
-/// endpoint that does not respond within the command timeout counts as unavailable.
-pub(crate) async fn retry_until_answered<T>(
-    options: &Options,
-    call: impl AsyncFn(Connection) -> Result<T, Status>,
-) -> Result<T, Failure> {
-    retry_while_unavailable(options, async |connection| {
-        let response = tokio::time::timeout(options.command_timeout, call(connection)).await;
-        response.map_err(|_| Status::unavailable("no response"))?
-    })
-    .await
 }
 
 /// Sends a request to `endpoint`, without failover. An error is a message for the user.

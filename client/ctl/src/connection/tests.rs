@@ -138,6 +138,19 @@ async fn a_repeated_call_passes_endpoints_that_hang_or_have_no_leader() {
     result.expect("it does not hang").expect("a response");
 }
 
+/// A keep-alive that waited for a timeout in each round would lose a lease with a short TTL.
+#[tokio::test]
+async fn a_repeated_call_does_not_wait_for_the_timeout_of_a_frozen_endpoint() {
+    let (silent, _) = Member::start(Behaviour::Hang).await;
+    let (member, _) = Member::start(Behaviour::Respond).await;
+    let options = options_for(&[&other_server(b"").await, &silent, &member]);
+    let options = Options { command_timeout: Duration::from_hours(1), ..options };
+    let call = async |channel| KvClient::new(channel).range(RangeRequest::default()).await;
+    let result =
+        tokio::time::timeout(Duration::from_secs(30), retry_until_answered(&options, call)).await;
+    result.expect("it does not hang").expect("a response");
+}
+
 /// Starts a server that does not speak HTTP/2, and returns its address. The server sends
 /// `response`, and then waits for the client to disconnect.
 async fn other_server(response: &'static [u8]) -> String {

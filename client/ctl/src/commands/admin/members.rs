@@ -4,12 +4,12 @@ use std::sync::OnceLock;
 
 use futures_util::future::join_all;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
-use tenure_api::pb::etcdserverpb::{Member, MemberListRequest};
+use tenure_api::pb::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
 use tenure_api::pb::tenurepb::admin_client::AdminClient;
 use tonic::{Code, Response, Status};
 
-use crate::commands::cluster::{list_replicas, member_list};
-use crate::connection::{self, Connection, Kind};
+use crate::commands::cluster::list_replicas;
+use crate::connection::{self, Connection, Kind, describe, first_success, with_deadline};
 use crate::options::Options;
 use crate::{Failure, exit};
 
@@ -56,25 +56,21 @@ pub(super) async fn ask_all<T>(
     let options = &Options { shared_token: Some(OnceLock::new()), ..options.clone() };
     let members = members(options).await?;
     let endpoints = options.endpoints()?;
-    let ask = async |member: &Member| {
-        let verified = async |connection: Connection| {
-            let list = ClusterClient::new(connection.clone())
-                .member_list(MemberListRequest::default())
-                .await?;
-            if list.into_inner().header.is_none_or(|header| header.member_id != member.id) {
+    let ask = async |member: &Member| -> Result<T, String> {
+        let verify = async |connection: Connection| {
+            let list = member_list(connection.clone()).await?;
+            if list.header.is_none_or(|header| header.member_id != member.id) {
                 return Err(Status::unavailable("another member responds at its URL"));
             }
-            call_admin(connection, &call).await
+            Ok(connection)
         };
         // The advertised URLs may be unreachable, as when an endpoint is a forwarded port.
-        let mut first_error = None;
-        for url in member.client_urls.iter().chain(endpoints) {
-            match connection::request_at(options, url, &verified).await {
-                Ok(response) => return Ok(response),
-                Err(error) => _ = first_error.get_or_insert(error),
-            }
-        }
-        Err(first_error.unwrap_or_default())
+        let urls = member.client_urls.iter().chain(endpoints);
+        let found = first_success(urls.map(|url| connection::request_at(options, url, &verify)));
+        let connection = found.await.map_err(|mut errors| errors.swap_remove(0))?;
+        // The call itself is made only once, because that of `kill` has an effect.
+        let response = with_deadline(options.command_timeout, call_admin(connection, &call)).await;
+        response.map_err(|status| describe(&status))
     };
     let mut received = Vec::new();
     let mut errors = Vec::new();
@@ -95,12 +91,20 @@ pub(super) async fn ask_all<T>(
 
 /// Lists the members and read replicas that have started.
 async fn members(options: &Options) -> Result<Vec<Member>, Failure> {
-    let mut members = member_list(options, false).await?.into_inner().members;
-    let replicas =
-        connection::request(options, Kind::Read, async |it| list_replicas(it, false).await).await;
-    members.extend(replicas.into_iter().flat_map(|response| response.into_inner().members));
+    let list = async |connection: Connection| {
+        let mut members = member_list(connection.clone()).await?.members;
+        let replicas = list_replicas(connection, false).await;
+        members.extend(replicas.into_iter().flat_map(|response| response.into_inner().members));
+        Ok(members)
+    };
+    let mut members = connection::request_hedged(options, list).await?;
     members.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
     members.dedup_by_key(|member| member.id);
     members.retain(|member| !member.client_urls.is_empty());
     Ok(members)
+}
+
+async fn member_list(connection: Connection) -> Result<MemberListResponse, Status> {
+    let response = ClusterClient::new(connection).member_list(MemberListRequest::default()).await;
+    response.map(Response::into_inner)
 }
