@@ -31,10 +31,7 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
 /// Reports the largest prefixes of a snapshot file, or of a copy of etcd's database.
 pub(crate) fn usage(path: &Path, request: &UsageRequest) -> Result<UsageResponse, String> {
     let file = File::open(path).map_err(|error| error.to_string())?;
-    let options =
-        RestoreOptions { skip_hash_check: true, keep_revisions: true, ..RestoreOptions::default() };
-    let (machine, _) = tenure_server::read_snapshot(file, options).map_err(|it| it.to_string())?;
-    Ok(tenure_server::usage_of(&machine.store().snapshot(), request))
+    tenure_server::usage_of(&file, request).map_err(|error| error.to_string())
 }
 
 /// Returns the configuration that `serve` would have with the same flags.

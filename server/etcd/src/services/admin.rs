@@ -1,5 +1,7 @@
 //! The Admin service, which is Tenure's own: load, space, holders of locks, and quotas.
 
+use std::fs::File;
+
 use bytes::Bytes;
 use tenure_api::pb::tenurepb as pb;
 use tenure_api::pb::tenurepb::quota::Kind;
@@ -13,6 +15,8 @@ use tenure_store::{
 use tenure_usage::{Entry, Query, Size, escape};
 use tonic::{Request, Response, Status};
 
+use crate::backup::restore::RestoreError;
+use crate::backup::usage;
 use crate::convert::to_status;
 use crate::handle::Handle;
 use crate::services::lists;
@@ -127,9 +131,19 @@ impl AdminService {
     }
 }
 
-/// Responds to a Usage call from a state that no member serves, such as that of a snapshot file.
-pub fn usage_of(state: &Snapshot, request: &pb::UsageRequest) -> pb::UsageResponse {
-    usage_response(SpaceReport::new(state, &query(request), true))
+/// Responds to a Usage call from a snapshot file, or from a copy of etcd's database.
+///
+/// # Errors
+///
+/// Fails if the file is unreadable or corrupt. Its checksum is not verified.
+pub fn usage_of(
+    file: &File,
+    request: &pb::UsageRequest,
+) -> Result<pb::UsageResponse, RestoreError> {
+    let query = query(request);
+    let keys = usage::keys(file, &query)?;
+    let znodes = usage::znodes(file, &query)?;
+    Ok(usage_response(SpaceReport { revision: 0, keys, znodes }))
 }
 
 fn query(request: &pb::UsageRequest) -> Query {

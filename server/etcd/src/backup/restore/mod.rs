@@ -183,13 +183,7 @@ pub fn alarm_of(member: u64, alarm_type: i32) -> Option<Alarm> {
 }
 
 fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, RestoreError> {
-    let mut compact_revision = -1;
-    read(&file, "meta", |key, value| {
-        if [&b"finishedCompactRev"[..], b"scheduledCompactRev"].contains(&&*key) {
-            compact_revision =
-                compact_revision.max(revision(&value).map_or(-1, |(revision, _)| revision.main));
-        }
-    })?;
+    let mut compact_revision = compact_revision(&file)?;
     let mut records = Vec::new();
     let mut pairs = Vec::new();
     let mut is_valid = true;
@@ -223,6 +217,17 @@ fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, Resto
     import.into_machine(options.keep_leases).map_err(RestoreError::Keys)
 }
 
+/// Returns the revision of the last compaction, even if that was not finished; -1 for none.
+pub(super) fn compact_revision(file: &File) -> Result<i64, RestoreError> {
+    let mut newest = -1;
+    read(file, "meta", |key, value| {
+        if [&b"finishedCompactRev"[..], b"scheduledCompactRev"].contains(&&*key) {
+            newest = newest.max(revision(&value).map_or(-1, |(revision, _)| revision.main));
+        }
+    })?;
+    Ok(newest)
+}
+
 /// Verifies the checksum that follows the database.
 fn verify_checksum(file: &File) -> Result<(), RestoreError> {
     // A database consists of whole pages, so the file's length shows whether a checksum follows.
@@ -246,7 +251,7 @@ fn verify_checksum(file: &File) -> Result<(), RestoreError> {
 
 /// Decodes a key of etcd's `key` bucket. Returns the revision, and whether the record is a
 /// tombstone.
-fn revision(key: &[u8]) -> Option<(Revision, bool)> {
+pub(super) fn revision(key: &[u8]) -> Option<(Revision, bool)> {
     let (main, rest) = key.split_first_chunk()?;
     let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
     let revision = Revision {

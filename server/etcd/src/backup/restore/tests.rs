@@ -1,14 +1,17 @@
 //! A restored state equals the saved one, even if current requests could not have produced it.
 
+use tenure_service::SpaceReport;
 use tenure_store::checkpoint::import;
 use tenure_store::znodes::{Connect, TreeCommand};
 use tenure_store::{
     Access, Caller, Command, DeleteRangeRequest, LARGE_VALUE_BYTES, LeaseCommand, Proof,
     PutRequest, RangeRequest, Rejection, SessionCommand, Store, UserCommand,
 };
+use tenure_usage::Query;
 
 use super::*;
 use crate::backup::save::write;
+use crate::backup::usage;
 
 fn saved(store: &Store) -> File {
     let mut file = tempfile::tempfile().expect("a file");
@@ -74,6 +77,42 @@ fn a_direct_import_equals_a_restore_from_a_file() {
     }
     store.fence_leases();
     assert_imported_alike(&store);
+}
+
+#[test]
+fn the_usage_of_a_file_equals_that_of_its_state() {
+    let put = |key: &'static str, len| {
+        let value = vec![7; len].into();
+        Command::put(PutRequest { key: key.into(), value, ..PutRequest::default() })
+    };
+    let delete = |key: &'static str| {
+        Command::delete_range(DeleteRangeRequest { key: key.into(), ..Default::default() })
+    };
+    let connect =
+        Connect { connection: 1, last_zxid: 0, timeout_ms: 9_000, session: 0, password: [1; 16] };
+    let mut store = Store::new();
+    for command in [
+        put("/a/x", 1),
+        put("/a/x", 20),
+        put("/b/y", 300),
+        delete("/a/x"),
+        put("/a/x", LARGE_VALUE_BYTES),
+        put("/b/y", 0),
+        Command::compact(3),
+        Command::compact(5),
+        delete("/b/y"),
+        Command::compact(7),
+        Command::Znodes(TreeCommand::Connect(connect)),
+    ] {
+        apply(&mut store, &command).expect("a valid command");
+        let file = saved(&store);
+        for prefix in ["", "/a/"] {
+            let query = Query { prefix: prefix.into(), separator: b'/', depth: 2, limit: 20 };
+            let expected = SpaceReport::new(&store.snapshot(), &query, true);
+            assert_eq!(usage::keys(&file, &query).expect("a valid file"), expected.keys);
+            assert_eq!(usage::znodes(&file, &query).expect("a valid file"), expected.znodes);
+        }
+    }
 }
 
 #[test]

@@ -262,6 +262,13 @@ impl Tree {
             .map(Bytes::from)
     }
 
+    /// Returns the path and the data length of the znode in a record of a [backup](Tree::backup);
+    /// `None` if the record is invalid.
+    pub fn size_in_backup(record: &Bytes) -> Option<(Bytes, usize)> {
+        let Record { path, data, .. } = take_record(&mut Reader::sharing(record)).ok()?;
+        Some((path, data.map_or(0, |data| data.len())))
+    }
+
     /// Restores a tree from the records of a [backup](Tree::backup); `None` if they are invalid.
     ///
     /// Clients may have seen later zxids than the backup has, so the restored zxid is at least 2^32
