@@ -1,4 +1,4 @@
-//! The text form of keys, paths and user names, which may be any bytes.
+//! The text forms of keys, paths and user names, which may be any bytes.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -43,6 +43,45 @@ pub fn unescape(text: &str) -> Vec<u8> {
         }
     }
     bytes
+}
+
+/// Quotes `bytes` where a shell needs it, so that the result can be pasted as an argument of any
+/// command. The result is printable ASCII.
+///
+/// No argument can contain a NUL, and a shell would silently cut the word there. Such a name is put
+/// in double quotes instead, which is how `txn` reads it.
+///
+/// ```
+/// use tenure_usage::shell_word;
+///
+/// assert_eq!(shell_word(b"/app/100%"), "/app/100%");
+/// assert_eq!(shell_word(b"/a b"), "'/a b'");
+/// assert_eq!(shell_word(b"/a b\n"), r"$'/a b\x0a'");
+/// assert_eq!(shell_word(b"/a$b\0"), r#""/a\x24b\x00""#);
+/// ```
+pub fn shell_word(bytes: &[u8]) -> String {
+    let is_bare = |byte: u8| byte.is_ascii_alphanumeric() || b"%+,-./:=@_".contains(&byte);
+    let is_quotable = |byte: u8| matches!(byte, b' '..=b'~') && byte != b'\'';
+    let with_escapes = |is_kept: &dyn Fn(u8) -> bool| {
+        let mut text = String::with_capacity(bytes.len());
+        for &byte in bytes {
+            if is_kept(byte) {
+                text.push(byte.into());
+            } else {
+                let _ = write!(text, "\\x{byte:02x}");
+            }
+        }
+        text
+    };
+    if !bytes.is_empty() && bytes.iter().copied().all(is_bare) {
+        with_escapes(&is_bare)
+    } else if bytes.iter().copied().all(is_quotable) {
+        format!("'{}'", with_escapes(&is_quotable))
+    } else if bytes.contains(&0) {
+        format!("\"{}\"", with_escapes(&is_bare))
+    } else {
+        format!("$'{}'", with_escapes(&|byte| is_quotable(byte) && byte != b'\\'))
+    }
 }
 
 #[cfg(test)]

@@ -8,5 +8,5 @@
 mod escape;
 mod tree;
 
-pub use escape::{escape, unescape};
+pub use escape::{escape, shell_word, unescape};
 pub use tree::{Entry, MAX_DEPTH, MAX_ENTRIES, Query, Size, UsageTree};

@@ -7,6 +7,7 @@ use tenure_backup::{Observer, Timestamp};
 use tenure_kv::Kv;
 use tenure_raft::{Entry, Payload};
 use tenure_store::{Caller, CallerCommand, Command, EventKind, LeaseCommand, Store};
+use tenure_usage::shell_word;
 
 use super::znode_changes;
 use crate::stdout;
@@ -69,7 +70,7 @@ impl ChangeLog<'_> {
                 self.text,
                 "{time}  revision {}  {author}  {kind}  {}",
                 pair.mod_revision,
-                pair.key.escape_ascii()
+                shell_word(&pair.key)
             );
         }
         if let more @ 1.. = events.count() {
@@ -92,8 +93,7 @@ impl ChangeLog<'_> {
             let index = entry.id.index.0;
             let head = format!("{time}  index {index}  zxid {:#x}  {}", first.zxid, first.author);
             for change in transaction.iter().take(MAX_LINES) {
-                // A valid path has no control characters.
-                let path = String::from_utf8_lossy(&change.path);
+                let path = shell_word(&change.path);
                 let _ = writeln!(self.text, "{head}  {:7}  {path}", change.operation);
             }
             if let more @ 1.. = transaction.len().saturating_sub(MAX_LINES) {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, ensure};
 use tenure_ctl::KeyRestore;
 use tenure_store::znodes::{CONFIG_PATH, Kind, Node, QUOTA_PATH, Tree, parent_path};
+use tenure_usage::shell_word;
 use tenure_zookeeper::{Client, ClientError, Code, Permission};
 
 use super::znode_counters;
@@ -257,7 +258,7 @@ impl Walk<'_> {
         };
         *self.counts.entry(action).or_default() += 1;
         if action != Action::Fail {
-            stdout::write(format!("{}: {path}\n", action.text()))?;
+            stdout::write(format!("{}: {}\n", action.text(), shell_word(path.as_bytes())))?;
         }
         Ok(())
     }

@@ -22,6 +22,7 @@ use tenure_api::pb::etcdserverpb::{
     TxnRequest,
 };
 use tenure_api::pb::mvccpb::KeyValue;
+use tenure_usage::shell_word;
 use tonic::{Code, Status};
 
 use crate::commands::kv::{check_size, client};
@@ -362,12 +363,12 @@ impl Writer<'_> {
 
     fn report(&mut self, action: Action, key: &[u8]) -> Result<(), Failure> {
         *self.counts.entry(action).or_default() += 1;
-        print(format!("{}: {}\n", action.text(), key.escape_ascii()).as_bytes())
+        print(format!("{}: {}\n", action.text(), shell_word(key)).as_bytes())
     }
 
     fn fail(&mut self, key: &[u8], reason: &str) {
         *self.counts.entry(Action::Fail).or_default() += 1;
-        eprintln!("{}: {}: {reason}", Action::Fail.text(), key.escape_ascii());
+        eprintln!("{}: {}: {reason}", Action::Fail.text(), shell_word(key));
     }
 
     async fn finish(mut self) -> Result<(), Failure> {

@@ -1,9 +1,20 @@
 //! The commands of `docs/operate/incidents.md` name the right client, on both protocols.
 
+use std::ffi::OsStr;
+use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use prost::Message;
 use serde_json::Value;
+use tenure_api::pb::mvccpb::KeyValue;
+use tenure_bolt::{Bucket, Pairs};
+use tenure_launcher::Signal;
 
 use super::{ANN, DELETE, ROOT, Site};
-use crate::process::Process;
+use crate::POLL_INTERVAL;
+use crate::process::{Process, peak_resident_bytes, tenure};
 use crate::zookeeper::{EXISTS, GET_DATA, NO_NODE, buffer, create, read, request};
 
 const EPHEMERAL: i32 = 1;
@@ -65,6 +76,60 @@ async fn who_fills_it() {
 }
 
 #[tokio::test]
+async fn a_printed_key_can_be_pasted_into_a_shell() {
+    let site = Site::start(1, &[]).await;
+    let all_but_nul = (1..=255).filter(|&byte| byte != b'/').collect();
+    let keys = [b"100%25".to_vec(), b"a b;$(exit)\\".to_vec(), "l'été".into(), all_but_nul];
+    for key in &keys {
+        let mut put = site.command(&format!("put {ROOT}"));
+        assert!(put.arg(OsStr::from_bytes(key)).arg("").status().expect("it starts").success());
+    }
+    site.json("du", |it| it["keys"][0]["keys"] == keys.len()).await;
+    let table = site.run(&format!("du {ROOT}"));
+    let column = table.find("PREFIX").expect("a title");
+    let mut pasted = Vec::new();
+    for line in table.lines().skip(2).take_while(|line| !line.is_empty()) {
+        let script = format!("printf %s {}", &line[column..]);
+        pasted.push(Command::new("bash").args(["-c", &script]).output().expect("bash").stdout);
+    }
+    assert!(keys.iter().all(|key| pasted.contains(key)), "{table}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn du_does_not_load_a_snapshot_into_memory() {
+    const VERSIONS: i64 = 400_000;
+    let version = |revision: i64| {
+        let pair = KeyValue {
+            key: "key".into(),
+            create_revision: 2,
+            mod_revision: revision,
+            version: revision - 1,
+            value: vec![0; 60].into(),
+            lease: 0,
+        };
+        let name = [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat();
+        (name.into(), pair.encode_to_vec().into())
+    };
+    let pairs = Box::new(move || -> Pairs { Box::new((2..2 + VERSIONS).map(version)) });
+    let mut file = tempfile::NamedTempFile::new().expect("a file");
+    let database = tenure_bolt::File::new(vec![Bucket { name: "key", pairs }]);
+    database.write(|bytes| file.write_all(&bytes)).expect("it is written");
+
+    let mut du = tenure();
+    du.args(["du", "-w", "json", "--snapshot"]).arg(file.path()).stdout(Stdio::piped());
+    let mut du = du.spawn().expect("it starts");
+    let mut peak_bytes = 0;
+    while du.try_wait().expect("a status").is_none() {
+        peak_bytes = peak_bytes.max(peak_resident_bytes(du.id()));
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    let usage: Value = serde_json::from_reader(du.stdout.take().expect("a pipe")).expect("JSON");
+    assert_eq!(usage["keys"][0]["old_versions"], VERSIONS - 1);
+    assert!(peak_bytes < 64 << 20, "{peak_bytes}");
+}
+
+#[tokio::test]
 async fn who_loads_it() {
     let mut site = Site::start(3, &[]).await;
     let [top] = commands("Who loads it?");
@@ -89,6 +154,27 @@ async fn who_loads_it() {
     site.assert_fails(&format!("kill 192.0.2.1 {ROOT}"), "has no connection");
     site.cluster.members[2].terminate().await;
     site.assert_fails(&format!("{top} {ROOT}"), "these members are missing");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_frozen_member_delays_top_by_one_timeout() {
+    const TIMEOUT: Duration = Duration::from_secs(15);
+    let site = Site::start(3, &[]).await;
+    // A follower is frozen, so that the others need no election.
+    let frozen = site.cluster.members[0].metric("etcd_server_is_leader", "").await as usize;
+    let members = site.cluster.members.iter().cycle().skip(frozen).take(3);
+    let endpoints: Vec<_> = members.map(|it| format!("127.0.0.1:{}", it.client_port)).collect();
+    site.cluster.members[frozen].process().signal(Signal::STOP);
+
+    let mut top = site.command(&format!("top {ROOT}"));
+    top.env("TENURE_ENDPOINTS", endpoints.join(","));
+    top.env("TENURE_COMMAND_TIMEOUT", format!("{TIMEOUT:?}"));
+    let began = Instant::now();
+    let output = top.output().expect("it starts");
+    assert!(began.elapsed() < 2 * TIMEOUT, "{:?}", began.elapsed());
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("these members are missing") && error.lines().count() == 2, "{error}");
 }
 
 /// A read that succeeds at once has no record, unlike one that fails, waits, or is large.

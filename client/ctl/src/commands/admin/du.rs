@@ -15,7 +15,7 @@ use tenure_api::pb::etcdserverpb::{
 use tenure_api::pb::mvccpb::KeyValue;
 use tenure_api::pb::tenurepb::admin_client::AdminClient;
 use tenure_api::pb::tenurepb::{UsageEntry, UsageRequest, UsageResponse};
-use tenure_usage::{Entry, MAX_DEPTH, MAX_ENTRIES, Query, Size, UsageTree, escape};
+use tenure_usage::{Entry, MAX_DEPTH, MAX_ENTRIES, Query, Size, UsageTree};
 use tonic::{Code, Status};
 
 use super::report::{Cell, Report, Row};
@@ -97,8 +97,10 @@ pub(crate) async fn du(
 fn row(prefix: &[u8], entry: &UsageEntry, is_of_znodes: bool) -> Row {
     let mut name = [prefix, &entry.name].concat();
     name.pop_if(|last| is_of_znodes && entry.depth > 0 && *last == b'/');
-    let name = if entry.depth == 0 { "(total)".into() } else { escape(&name) };
-    let name = Cell::Indented((entry.depth as usize).min(MAX_DEPTH), name.into());
+    let name = match entry.depth as usize {
+        0 => Cell::Text("(total)".to_owned()),
+        depth => Cell::Indented(depth.min(MAX_DEPTH), name),
+    };
     let mut row = if is_of_znodes {
         vec![
             ("bytes", Cell::Bytes(entry.live_bytes)),

@@ -176,7 +176,7 @@ async fn require_user(options: &Options, name: &str) -> Result<(), Failure> {
     if ["sasl:", "x509:", "digest:"].iter().any(|scheme| name.starts_with(scheme)) {
         if name.contains(" + ") || name.contains('%') {
             let message = "no client would have this name\nGive one identity, without the \
-                           percent-encoding of `tenure top`. --force takes the name as it is.";
+                           percent-encoding of `-w json`. --force takes the name as it is.";
             return Err(Failure::new(exit::ERROR, message));
         }
         return Ok(());

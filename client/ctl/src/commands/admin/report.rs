@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use serde_json::{Map, Value};
-use tenure_usage::escape;
+use tenure_usage::{escape, shell_word};
 
 use crate::options::{Format, Options};
 use crate::output::size;
@@ -15,8 +15,11 @@ pub(super) enum Cell {
     None,
     /// A text that is escaped already.
     Text(String),
-    /// A text that a table indents by this many levels.
-    Indented(usize, String),
+    /// A key or another name of any bytes. A table quotes it for a shell, and JSON percent-encodes
+    /// it.
+    Name(Vec<u8>),
+    /// A name that a table indents by this many levels.
+    Indented(usize, Vec<u8>),
     Count(u64),
     Bytes(u64),
     Rate(f64),
@@ -25,16 +28,17 @@ pub(super) enum Cell {
 }
 
 impl Cell {
-    /// Returns the escaped `name`, or `None` if it is empty.
+    /// Returns the cell for `name`, which is `None` if it is empty.
     pub(super) fn name(name: impl AsRef<[u8]>) -> Cell {
-        if name.as_ref().is_empty() { Cell::None } else { Cell::Text(escape(name.as_ref()).into()) }
+        if name.as_ref().is_empty() { Cell::None } else { Cell::Name(name.as_ref().into()) }
     }
 
     fn text(&self) -> String {
         match self {
             Cell::None | Cell::Hidden(_) => "-".to_owned(),
             Cell::Text(text) => text.clone(),
-            Cell::Indented(levels, text) => "  ".repeat(*levels) + text,
+            Cell::Name(name) => shell_word(name),
+            Cell::Indented(levels, name) => "  ".repeat(*levels) + &shell_word(name),
             Cell::Count(count) => count.to_string(),
             Cell::Bytes(bytes) => size(i64::try_from(*bytes).unwrap_or(i64::MAX)),
             Cell::Rate(rate @ (0.0 | 100.0..)) => format!("{rate:.0}"),
@@ -45,7 +49,8 @@ impl Cell {
     fn into_json(self) -> Value {
         match self {
             Cell::None => Value::Null,
-            Cell::Text(text) | Cell::Indented(_, text) => text.into(),
+            Cell::Text(text) => text.into(),
+            Cell::Name(name) | Cell::Indented(_, name) => escape(&name).into(),
             Cell::Count(number) | Cell::Bytes(number) => number.into(),
             Cell::Rate(rate) => ((rate * 100.0).round() / 100.0).into(),
             Cell::Hidden(value) => value,

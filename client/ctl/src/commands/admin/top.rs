@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 
 use tenure_api::pb::tenurepb::{Client, LoadRequest, LoadRow};
+use tenure_usage::{escape, shell_word};
 
 use super::members::{Admin, Responses, ask_all};
 use super::report::{Cell, Report, Row};
@@ -13,6 +14,10 @@ use crate::options::Options;
 
 /// The maximum number of clients that the warning about coarse rows names.
 const MAX_NAMED_CLIENTS: usize = 3;
+/// The label of the load on the whole key space.
+const ALL_KEYS: &str = "(all keys)";
+/// The label of the clients that have no row of their own.
+const OTHERS: &str = "(others)";
 
 /// Arguments of `top`.
 #[derive(Clone, Debug, clap::Args)]
@@ -131,7 +136,7 @@ impl Group {
                 ]]
             }
             Group::User => vec![vec![user]],
-            Group::Prefix if prefix == [0] => vec![vec![("prefix", "(all keys)".into())]],
+            Group::Prefix if prefix == [0] => vec![vec![("prefix", ALL_KEYS.into())]],
             // A prefix includes the load on the prefixes below it.
             Group::Prefix => (1..=prefix.len())
                 .filter(|&end| end == prefix.len() || end > 1 && prefix[end - 1] == b'/')
@@ -141,10 +146,15 @@ impl Group {
     }
 }
 
+fn label(name: Vec<u8>) -> Cell {
+    let placeholder = [ALL_KEYS, OTHERS].into_iter().find(|it| it.as_bytes() == name);
+    placeholder.map_or_else(|| Cell::name(name), |it| Cell::Text(it.to_owned()))
+}
+
 fn host(client: &Client) -> String {
     match client.address.parse::<SocketAddr>() {
         Ok(address) => address.ip().to_string(),
-        Err(_) if client.address.is_empty() => "(others)".to_owned(),
+        Err(_) if client.address.is_empty() => OTHERS.to_owned(),
         Err(_) => client.address.clone(),
     }
 }
@@ -181,10 +191,10 @@ pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(
     };
     let window_s = received.iter().map(|(_, it)| it.window_ms.div_ceil(1000)).max().unwrap_or(0);
     let members: Vec<&str> = received.iter().map(|(name, _)| name.as_str()).collect();
-    let shown = tenure_usage::escape(prefix);
+    let shown = shell_word(prefix);
     let scope = if prefix.is_empty() { String::new() } else { format!(" on {shown}") };
     report.say(format!("The load{scope} in the last {window_s} s, at {}:", members.join(", ")));
-    report.field("prefix", shown);
+    report.field("prefix", escape(prefix));
     report.field("window_seconds", window_s);
     report.field("members", members);
     for group in &arguments.by {
@@ -206,11 +216,7 @@ pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(
             b.measure(arguments.sort).total_cmp(&a.measure(arguments.sort))
         });
         let row = |(labels, total): (Labels, Total)| {
-            labels
-                .into_iter()
-                .map(|(name, it)| (name, Cell::name(it)))
-                .chain(total.cells())
-                .collect()
+            labels.into_iter().map(|(name, it)| (name, label(it))).chain(total.cells()).collect()
         };
         report.table(group.name(), ranking.into_iter().take(arguments.limit).map(row));
     }
@@ -233,13 +239,10 @@ fn coarseness_warning<'a>(
     let coarse: Vec<_> = rows.filter(|row| row.is_coarse && may_be_within(row)).collect();
     let name = |it: &Client| if it.user.is_empty() { host(it) } else { it.user.clone() };
     let names: BTreeSet<_> = coarse.iter().flat_map(|row| &row.client).map(name).collect();
-    let mut listed: Vec<_> = names
-        .iter()
-        .take(MAX_NAMED_CLIENTS)
-        .map(|it| tenure_usage::escape(it.as_bytes()))
-        .collect();
+    let mut listed: Vec<_> =
+        names.iter().take(MAX_NAMED_CLIENTS).map(|it| shell_word(it.as_bytes())).collect();
     if names.len() > MAX_NAMED_CLIENTS {
-        listed.push(format!("and {} more", names.len() - MAX_NAMED_CLIENTS).into());
+        listed.push(format!("and {} more", names.len() - MAX_NAMED_CLIENTS));
     }
     let requests: u64 = coarse.iter().map(|row| row.requests).sum();
     let held: u64 = coarse.iter().map(|row| row.watches + row.leases).sum();
