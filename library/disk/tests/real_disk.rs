@@ -19,6 +19,21 @@ fn a_second_process_is_refused() {
 }
 
 #[test]
+fn a_directory_that_has_replaced_the_locked_one_is_not_changed() {
+    let parent = tempfile::tempdir().expect("a directory");
+    let path = parent.path().join("data");
+    let disk = RealDisk::open(&path).expect("the directory is free");
+    std::fs::rename(&path, parent.path().join("moved")).expect("nothing fails");
+    let restored = RealDisk::open(&path).expect("the new directory is free");
+    restored.create("file").expect("nothing fails");
+    assert!(disk.create("other").is_err());
+    assert!(disk.open("file").is_err());
+    assert!(disk.rename("file", "other").is_err());
+    assert!(disk.remove("file").is_err());
+    assert_eq!(restored.list().expect("nothing fails"), ["file"]);
+}
+
+#[test]
 fn directory_has_owner_only_permissions() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("log");

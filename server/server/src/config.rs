@@ -188,6 +188,17 @@ pub enum ConfigError {
          one of its own first in --initial-advertise-peer-urls, or disable the gate"
     )]
     ForeignLocalAddress(std::net::IpAddr),
+    /// Root has started a member whose files belong to another user.
+    #[error(
+        "{data_dir} belongs to the user {owner}, who could not use the files that root would \
+         write there. Start the member as that user, or give the directory to root with `chown -R`"
+    )]
+    OtherUser {
+        /// The data directory.
+        data_dir: PathBuf,
+        /// The id of the user who owns the member's files.
+        owner: u32,
+    },
     /// A flag that requires a value is empty.
     #[error("--{flag} must not be empty")]
     Empty {

@@ -44,6 +44,15 @@ pub enum ServeError {
     /// An address cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
+    /// A directory of the running member is no longer at its path.
+    #[error(
+        "{path} was moved, replaced or deleted while the member was running. A moved directory has \
+         all acknowledged writes: put it back, or correct --data-dir or --wal-dir"
+    )]
+    Moved {
+        /// The path at which the member had opened the directory.
+        path: PathBuf,
+    },
     /// The member was running, and stopped because of an error.
     #[error(transparent)]
     Stopped(#[from] StopError),

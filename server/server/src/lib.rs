@@ -9,6 +9,7 @@
 mod backup;
 mod certificates;
 mod config;
+mod directories;
 mod error;
 mod flag_names;
 mod listeners;
@@ -20,6 +21,7 @@ mod serve;
 
 pub use backup::{BackupConfig, ReplayedState, revision_target};
 pub use config::{Config, ConfigError, imitates_next_release};
+pub use directories::check_user;
 pub use error::ServeError;
 pub use flag_names::FLAG_NAMES;
 pub use listeners::ListenError;

@@ -1,6 +1,7 @@
 //! Starts a member, runs it, and stops it cleanly.
 
 use std::future::Future;
+use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use crate::backup::BackupConfig;
 use crate::certificates::MemberCertificates;
 use crate::config::{Config, ConfigError};
 use crate::error::ServeError;
-use crate::listeners;
+use crate::{directories, listeners};
 
 /// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -158,7 +159,14 @@ async fn run_once(
     let mut running = Running::start(service_options, recovered)?;
     certificates.start_warnings(&mut running);
     let service = running.service().clone();
-    let mut shutdown = pin!(shutdown);
+    let moved = directories::moved(config);
+    let mut interrupt = pin!(async {
+        tokio::select! {
+            biased;
+            () = shutdown => Cause::Shutdown,
+            path = moved => Cause::Moved(path),
+        }
+    });
     running.spawn(migration.verifier(&service));
     // Until the member's keys are verified, client connections wait in the listeners' backlog.
     let may_serve = async {
@@ -167,7 +175,7 @@ async fn run_once(
         }
         migration.verified().await;
     };
-    if let Err(cause) = supervise(&mut running, &migration, &mut shutdown, may_serve).await {
+    if let Err(cause) = supervise(&mut running, &migration, &mut interrupt, may_serve).await {
         return stop(running, cause, JoinSet::new(), None, on_phase).await;
     }
     let late = listeners::for_clients(config, client_tls.as_ref(), |scope| !is_early(scope));
@@ -190,7 +198,7 @@ async fn run_once(
     start_backup(&mut running, config);
     log_start(&running, config);
     running.announce(texts(&config.advertise_client_urls), on_phase.clone());
-    let end = supervise(&mut running, &migration, shutdown, first_panic(&mut clients)).await;
+    let end = supervise(&mut running, &migration, interrupt, first_panic(&mut clients)).await;
     let (Ok(cause) | Err(cause)) = end.map(Cause::Fault);
     stop(running, cause, clients, config.backup.as_ref(), on_phase).await
 }
@@ -306,15 +314,17 @@ enum Cause {
     /// The event loop has ended. Stopping the member returns the loop's error, if there is one.
     Ended,
     Fault(String),
+    /// The directory with this path was moved.
+    Moved(PathBuf),
     Restart,
 }
 
 /// Waits for the future `step` while the member runs, and returns its result. If the member has to
-/// stop first, because of a shutdown, a fault or a restart, returns that reason as the error.
+/// stop first, because of `interrupt`, a fault or a restart, returns that reason as the error.
 async fn supervise<T>(
     running: &mut Running,
     migration: &Migration,
-    shutdown: impl Future<Output = ()>,
+    interrupt: impl Future<Output = Cause>,
     step: impl Future<Output = T>,
 ) -> Result<T, Cause> {
     let mut leadership = running.service().member().leadership();
@@ -324,7 +334,7 @@ async fn supervise<T>(
         why = running.fault() => Err(Cause::Fault(why)),
         () = migration.needs_restart() => Err(Cause::Restart),
         result = step => Ok(result),
-        () = shutdown => Err(Cause::Shutdown),
+        cause = interrupt => Err(cause),
     }
 }
 
@@ -340,7 +350,7 @@ async fn stop(
     let member = running.service().member();
     let is_graceful = matches!(cause, Cause::Shutdown);
     let then = if matches!(cause, Cause::Restart) { AfterStop::Restart } else { AfterStop::Exit };
-    let error = if let Cause::Fault(why) = cause { Some(why) } else { None };
+    let error = if let Cause::Fault(why) = &cause { Some(why.clone()) } else { None };
     if then == AfterStop::Exit {
         on_phase(Phase::Stopping);
     }
@@ -365,6 +375,9 @@ async fn stop(
         tokio::time::timeout(CLIENTS_GRACE_PERIOD, all(&mut clients))
     );
     clients.shutdown().await;
+    if let Cause::Moved(path) = cause {
+        return Err(ServeError::Moved { path });
+    }
     Ok(end.map(|()| then)?)
 }
 

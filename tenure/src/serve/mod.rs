@@ -94,6 +94,8 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
                 Some(ServeError::Config(_) | ServeError::Start(StartError::OthersRun { .. })) => {
                     ExitCode::from(BAD_COMMAND_LINE)
                 }
+                // A restart would find no data, and might bootstrap an empty cluster.
+                Some(ServeError::Moved { .. }) => ExitCode::from(BAD_COMMAND_LINE),
                 _ => ExitCode::FAILURE,
             }
         }
@@ -106,6 +108,7 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
         Err(why) => return Err(ServeError::from(why).into()),
     };
     config.check_access()?;
+    tenure_server::check_user(&config.data_dir).map_err(ServeError::from)?;
     let audit = arguments.audit.start(&config.name)?;
     config.records.audit = audit.as_ref().map(|thread| thread.log.clone());
     #[cfg(feature = "otlp")]

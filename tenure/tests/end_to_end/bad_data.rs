@@ -1,4 +1,4 @@
-//! Members refuse to start on damaged or incompatible data directories.
+//! Members refuse to run on damaged, moved or incompatible data directories.
 
 use std::fs;
 use std::path::Path;
@@ -33,6 +33,46 @@ async fn a_member_directory_is_not_mistaken_for_an_empty_data_directory() {
     cluster.members[0].data_dir.push("member");
     let said = refused(&mut cluster, 0).await;
     assert!(said.contains("Copy it to DIRECTORY/member"), "{said}");
+}
+
+#[tokio::test]
+async fn a_member_stops_when_its_data_directory_is_moved() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    for is_replaced in [false, true] {
+        let member = &mut cluster.members[0];
+        let data_dir = member.data_dir.clone();
+        let moved = data_dir.with_extension("moved");
+        let before = member.log().len();
+        fs::rename(&data_dir, &moved).expect("it is there");
+        if is_replaced {
+            fs::create_dir_all(data_dir.join("member/wal")).expect("its parent is there");
+        }
+        // With this exit code, systemd does not start the member again without its data.
+        assert_eq!(member.ended().await.code(), Some(2));
+        assert!(member.log()[before..].contains("was moved, replaced or deleted"));
+
+        let _ = fs::remove_dir_all(&data_dir);
+        fs::rename(&moved, &data_dir).expect("it is there");
+        cluster.launch(0);
+        cluster.healthy().await;
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_has_lost_its_name_warns() {
+    const WARNING: &str = "the member had another name";
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    cluster.members[0].terminate().await;
+    cluster.launch(0);
+    cluster.healthy().await;
+    let member = &mut cluster.members[0];
+    member.terminate().await;
+    assert!(!member.log().contains(WARNING));
+
+    member.name = "default".into();
+    cluster.launch(0);
+    cluster.healthy().await;
+    assert!(cluster.members[0].log().contains(WARNING));
 }
 
 #[tokio::test]

@@ -37,6 +37,8 @@ pub struct RealDisk {
     path: PathBuf,
     /// The directory itself, kept open so that a sync needs no free file descriptor.
     directory: Option<File>,
+    /// The device and the inode of the directory, which `path` must continue to name.
+    inode: (u64, u64),
     /// The lock file, kept open to hold the lock. The kernel releases the lock when the process
     /// exits.
     _lock: File,
@@ -57,7 +59,10 @@ impl RealDisk {
             move |source| DiskError::Io { op, path, source }
         };
         create_directory(&path)?;
-        let directory = Some(File::open(&path).map_err(io("open"))?);
+        let directory = File::open(&path).map_err(io("open"))?;
+        let metadata = directory.metadata().map_err(io("open"))?;
+        let inode = (metadata.dev(), metadata.ino());
+        let directory = Some(directory);
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -66,7 +71,7 @@ impl RealDisk {
             .open(path.join(LOCK_FILE))
             .map_err(io("open the lock file of"))?;
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Self { path, directory, _lock: lock, uses_direct_io: false }),
+            Ok(()) => Ok(Self { path, directory, inode, _lock: lock, uses_direct_io: false }),
             Err(Errno::WOULDBLOCK) => Err(DiskError::InUse { path }),
             Err(errno) => Err(io("lock")(errno.into())),
         }
@@ -102,6 +107,16 @@ impl RealDisk {
     #[must_use]
     pub fn without_directory_handle(self) -> Self {
         Self { directory: None, ..self }
+    }
+
+    /// Returns the path of a file that is about to be changed. Fails if another directory, such as
+    /// a restored one, has taken the place of the locked one: its files are not ours.
+    fn path_to_change(&self, name: &str) -> io::Result<PathBuf> {
+        let metadata = fs::metadata(&self.path)?;
+        if (metadata.dev(), metadata.ino()) != self.inode {
+            return Err(io::Error::other("the directory was replaced while it was in use"));
+        }
+        Ok(self.path.join(name))
     }
 }
 
@@ -158,7 +173,7 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<RealFile> {
-        let file = OpenOptions::new().read(true).write(true).open(self.path.join(name))?;
+        let file = OpenOptions::new().read(true).write(true).open(self.path_to_change(name)?)?;
         Ok(RealFile { file, direct: DirectIo::new(self.uses_direct_io) })
     }
 
@@ -170,17 +185,17 @@ impl Disk for RealDisk {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
         Ok(RealFile {
-            file: options.open(self.path.join(name))?,
+            file: options.open(self.path_to_change(name)?)?,
             direct: DirectIo::new(self.uses_direct_io),
         })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.path.join(from), self.path.join(to))
+        fs::rename(self.path_to_change(from)?, self.path.join(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path.join(name))
+        fs::remove_file(self.path_to_change(name)?)
     }
 
     fn sync_directory(&self) -> io::Result<()> {

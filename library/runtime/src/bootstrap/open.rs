@@ -325,6 +325,7 @@ pub(crate) async fn open(
     }
     let recovery = recovery?;
     check_owner(options, recovery.configuration(), id)?;
+    warn_of_new_name(options, recovery.configuration(), id);
     let started = recovery.start(start, state, Time(0));
     warn_at_start(&started);
     Ok(Opened { started, member_disk })
@@ -441,6 +442,21 @@ fn check_owner(options: &Options, members: &Configuration, id: NodeId) -> Result
     });
     let data_dir = options.data_dir.clone();
     Err(StartError::OtherMember { data_dir, owner, named, names: options.option_names })
+}
+
+/// Logs a change of the member's name, which is often the first sign that its settings were lost.
+fn warn_of_new_name(options: &Options, members: &Configuration, id: NodeId) {
+    let then = MemberInfo::from_configuration(members, id).name;
+    if !then.is_empty() && then != options.name {
+        tracing::warn!(
+            now = options.name,
+            then,
+            data_dir = %options.data_dir.display(),
+            "the member had another name, and is renamed. If {} was lost, check the other \
+             settings too, such as addresses and certificates",
+            options.option_names.name
+        );
+    }
 }
 
 fn texts(urls: &[Url]) -> Vec<String> {
