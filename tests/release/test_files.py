@@ -45,11 +45,17 @@ def test_archive_has_notices(downloads):
     assert "\naws-lc-sys " in (downloads.unpacked / "THIRD-PARTY-NOTICES").read_text()
 
 
-def test_archive_has_the_documentation(downloads):
-    """The changelog's links to the documentation work in the unpacked archive."""
-    links = re.findall(r"\]\((docs/[^)#]+)", (downloads.unpacked / "CHANGELOG.md").read_text())
-    assert links
-    assert [link for link in links if not (downloads.unpacked / link).exists()] == []
+def test_documentation_has_no_dead_link(sandbox, downloads):
+    """The archive and the package have the documentation, and all files that it links to."""
+    run("dpkg-deb", "--extract", downloads.package, sandbox.path)
+    for directory in (downloads.unpacked, sandbox.path / "usr/share/doc/tenure"):
+        targets = [
+            document.parent / link
+            for document in directory.rglob("*.md")
+            for link in re.findall(r"\]\(([^)#:\s]+)[)#]", document.read_text())
+        ]
+        assert directory / "docs/reference/stability.md" in targets
+        assert [target for target in targets if not target.exists()] == []
 
 
 def test_alerts_and_dashboard_are_included(sandbox, downloads):

@@ -91,3 +91,11 @@ def test_purge_stops_the_service_and_keeps_the_data(machine):
     machine.shell("dpkg --purge tenure")
     assert machine.shell("systemctl show --value --property ActiveState tenure") == "inactive"
     assert (machine.root / "var/lib/tenure/member").is_dir()
+
+
+def test_installation_after_a_purge_warns_of_the_lost_settings(machine):
+    """The new installation warns, and an upgrade does not."""
+    warning = "has the data of an earlier installation"
+    assert warning not in machine.shell("dpkg --install tenure_*.deb 2>&1")
+    machine.shell("dpkg --purge tenure")
+    assert warning in machine.shell("dpkg --install tenure_*.deb 2>&1")
