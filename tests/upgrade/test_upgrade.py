@@ -1,26 +1,46 @@
 """Rolling upgrades and rollbacks under load. Needs Go, for the stock etcdctl.
 
-No acknowledged write may be lost, the members must agree after each step, and the continuous backup
-must have no gap. DEBUG_BINARY names an existing debug build, and BASELINE_BINARY an existing build
-of the last release.
+After each step, no acknowledged write may be lost, the members must agree, and they must have and
+enforce all users, znodes and quotas. The continuous backup must have no gap, and must restore.
+DEBUG_BINARY names an existing debug build, and BASELINE_BINARY an existing build of the last
+release.
 """
 
 import contextlib
-import itertools
+import functools
 import json
 import os
 import re
+import shutil
 import time
 from pathlib import Path
 
 from tests.harness import programs
 from tests.harness.cluster import Cluster
-from tests.harness.processes import ROOT, CommandFailed, output, run
+from tests.harness.processes import ROOT, output, run
 from tests.harness.sandbox import repeating
 from tests.harness.waiting import eventually
+from tests.upgrade.clients import (
+    EtcdClients,
+    ZooKeeperSession,
+    counted_keys,
+    etcdctl,
+    generate_load,
+    put,
+)
+from tests.upgrade.tenants import (
+    AS_ROOT,
+    SERVER_FLAGS,
+    Tenants,
+    enable_authentication,
+    retried,
+    zookeeper_client,
+)
 
 # The commit of the last release.
 BASELINE = (ROOT / "tests/upgrade/baseline").read_text().strip()
+# The number of entries between two checkpoints.
+SNAPSHOT_COUNT = 300
 
 
 def test_upgrade_to_the_next_release(sandbox):
@@ -28,123 +48,194 @@ def test_upgrade_to_the_next_release(sandbox):
     # With this variable, a debug build announces one more protocol version and feature level.
     new = ["env", "TENURE_TEST_NEXT_RELEASE=1", debug_build()]
     old = [programs.tenure()]
-    with cluster_under_load(sandbox, old, new) as cluster:
+    with site_under_load(sandbox, old, new) as site:
+        cluster = site.cluster
         (level,) = feature_levels(cluster)
         protocol = newest_protocol(cluster.members[0])
-        upgrade_two_and_roll_back(cluster, old, new)
-        replace(cluster.members, new)
+        upgrade_two_and_roll_back(site, old, new)
+        site.replace(cluster.members, new)
         assert newest_protocol(cluster.members[0]) == protocol + 1
         eventually("the feature level rises", lambda: feature_levels(cluster) == {level + 1})
 
 
 def test_upgrade_from_the_last_release(sandbox):
-    """This build replaces the last release, one member at a time."""
+    """This build replaces the last release one member at a time, and restores its backup."""
     old = [baseline_build(sandbox)]
     new = [programs.tenure()]
     minor_releases = minor_version(new) - minor_version(old)
     assert minor_releases in (0, 1), "the baseline must be of this or the previous minor release"
-    with cluster_under_load(sandbox, old, new) as cluster:
-        upgrade_two_and_roll_back(cluster, old, new)
-        replace(cluster.members, new)
+    alone = Cluster(sandbox, 1, prefix="alone").start()
+    (own_level,) = feature_levels(alone)
+    alone.kill()
+    with site_under_load(sandbox, old, new) as site:
+        cluster = site.cluster
+        (old_level,) = feature_levels(cluster)
+        upgrade_two_and_roll_back(site, old, new)
+        site.replace(cluster.members, new)
+        eventually("the feature level is ours", lambda: feature_levels(cluster) == {own_level})
         # Once all members are upgraded, a rollback is supported only between patch releases.
         if minor_releases == 0:
-            replace(cluster.members, old)
+            site.replace(cluster.members, old)
+        elif own_level > old_level:
+            member = cluster.members[0]
+            member.stop()
+            member.command = [*old, "serve"]
+            assert member.start().wait(180) == 1
+            assert "start it with a newer version" in member.log()
+            member.command = [*new, "serve"]
+            cluster.start()
+            site.check()
 
 
-def upgrade_two_and_roll_back(cluster, old, new):
-    first, second, _ = cluster.members
-    levels = feature_levels(cluster)
+def upgrade_two_and_roll_back(site, old, new):
+    first, second, _ = site.cluster.members
+    levels = feature_levels(site.cluster)
     protocol = newest_protocol(first)
-    replace([first], new)
+    site.replace([first], new)
     assert newest_protocol(first) == protocol
-    replace([second], new)
-    assert feature_levels(cluster) == levels
-    replace([second, first], old)
-
-
-def replace(members, tenure):
-    """Restarts one member after the other with the command `tenure`, and compares all hashes."""
-    for member in members:
-        cluster = member.cluster
-        member.stop()
-        # The member falls so far behind that it needs a snapshot.
-        time.sleep(3)
-        member.command = [*tenure, "serve"]
-        member.start()
-        cluster.wait_healthy()
-        revision = put(cluster, "step", member.name)
-        time.sleep(2)
-        rows = etcdctl(cluster, "endpoint", "hashkv", f"--rev={revision}", "--command-timeout=1m")
-        hashes = [row.split(",")[1] for row in rows.splitlines()]
-        assert hashes == [hashes[0]] * 3
+    site.replace([second], new)
+    assert feature_levels(site.cluster) == levels
+    site.replace([second, first], old)
+    assert old in site.snapshot_receivers and new in site.snapshot_receivers
 
 
 @contextlib.contextmanager
-def cluster_under_load(sandbox, old, new):
-    """Yields members of `old`. Afterwards, checks the clients, and reads the backup with `new`."""
+def site_under_load(sandbox, old, new):
+    """Yields a `Site` that runs `old`. Afterwards, `new` restores its first and last backup."""
     key = sandbox.write("key", f"{1:064}\n")
     backup = [f"--backup-url=file://{sandbox.path}/bucket", f"--backup-key-file={key}"]
-    flags = ["--backup-interval=500ms", "--snapshot-count=500", "--snapshot-catchup-entries=50"]
-    cluster = Cluster(sandbox, 3, *backup, *flags, command=[*old, "serve"]).start()
-    clients = Clients(cluster)
-    with repeating(clients.write), repeating(clients.generate_load, interval=0.1):
-        # A member without a leader refuses a new watch, and etcdctl would exit.
-        clients.watch.wait_for_log("count/")
-        yield cluster
-    last_revision = put(cluster, "last", "write")
-    # Lets the watch and the backup catch up.
-    time.sleep(2)
-    clients.check(last_revision)
+    flags = [*SERVER_FLAGS, f"--snapshot-count={SNAPSHOT_COUNT}", "--snapshot-catchup-entries=50"]
+    cluster = Cluster(sandbox, 3, *flags, command=[*old, "serve"], zookeeper=True).start()
+    enable_authentication(cluster)
+    # The backup has the first tenant in its snapshot, and the second in its log.
+    tenants = Tenants()
+    tenants.add(cluster.members[0])
+    cluster.kill()
+    cluster.flags += [*backup, "--backup-interval=500ms"]
+    cluster.start()
+    eventually("the backup begins", lambda: "has uploaded a snapshot" in cluster.logs())
+    tenants.add(cluster.members[0])
+    with zookeeper_client(cluster.connect_string) as client:
+        site = Site(cluster, tenants, client)
+        with site.load():
+            site.check()
+            before = Backup(site, old, key, "before")
+            yield site
+        after = Backup(site, new, key, "after")
+    cluster.kill()
     run(*new, "backup", "verify", *backup)
     _heading, *ranges = output(*new, "backup", "list", *backup).splitlines()
     assert len(ranges) == 1, "the backup has a gap"
-    restored = sandbox.path / "restored.db"
-    run(*new, "backup", "restore", *backup, f"--to={last_revision}", f"--output={restored}")
+    before.check_restore(new)
+    after.check_restore(new)
 
 
-class Clients:
-    """A lease holder, a writer, a watcher of its keys, and a load generator."""
+class Site:
+    """A cluster with its tenants and clients."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, tenants, zookeeper):
         self.cluster = cluster
-        self.numbers = itertools.count()
-        self.acknowledged = set()
-        lease = etcdctl(cluster, "lease", "grant", 15).split()[1]
-        etcdctl(cluster, "put", "leased", "value", f"--lease={lease}")
-        self._start("lease", "keep-alive", lease)
-        self.watch = self._start("watch", "--prefix", "count/", "--rev=1")
+        self.tenants = tenants
+        # The commands of the members that have caught up by a snapshot.
+        self.snapshot_receivers = []
+        self.clients = EtcdClients(cluster)
+        self.session = ZooKeeperSession(zookeeper)
 
-    def write(self):
-        key = f"count/{next(self.numbers)}"
-        with contextlib.suppress(CommandFailed):
-            put(self.cluster, key, "")
-            self.acknowledged.add(key)
+    @contextlib.contextmanager
+    def load(self):
+        with contextlib.ExitStack() as threads:
+            threads.enter_context(repeating(self.clients.write, interval=0.05))
+            threads.enter_context(repeating(self.session.write, interval=0.2))
+            for member in self.cluster.members * 2:
+                load = functools.partial(generate_load, member)
+                threads.enter_context(repeating(load, interval=0.1))
+            # A member without a leader refuses a new watch, and etcdctl would exit.
+            self.clients.watch.wait_for_log("count/")
+            yield
 
-    def generate_load(self):
-        # The load generator fails when a member stops.
-        options = ["--rate=500", "--value-bytes=16-2000", "--seconds=2"]
-        self.cluster.ctl("bench", "put", *options, check=False)
+    def replace(self, members, tenure):
+        """Restarts one member after the other with the command `tenure`, and checks each step."""
+        for member in members:
+            member.stop()
+            member.command = [*tenure, "serve"]
+            # If possible, the member catches up from another version, and then leads that version.
+            for other in self.cluster.running():
+                if other.command != member.command:
+                    self._transfer_leadership(other)
+                    break
+            self._outrun_the_log()
+            self.cluster.start()
+            self._transfer_leadership(member)
+            self.tenants.add(member)
+            self.check()
+            if "installed snapshot" in member.log():
+                self.snapshot_receivers.append(tenure)
 
-    def check(self, last_revision):
-        stored = etcdctl(self.cluster, "get", "--prefix", "count/", "--keys-only").split()
-        assert len(self.acknowledged) > 100
-        assert last_revision > len(stored) + 2000, "the load generator has written too little"
-        assert self.acknowledged <= set(stored)
-        assert sorted(re.findall("^count/.*", self.watch.log(), re.MULTILINE)) == sorted(stored)
-        assert etcdctl(self.cluster, "get", "leased", "--print-value-only") == "value"
+    def check(self):
+        self.tenants.check(self.cluster)
+        self.clients.check()
+        self.session.check()
+        revision = put(self.cluster, "step", "")
+        command = ["endpoint", "hashkv", f"--rev={revision}", "--command-timeout=1m"]
+        hashes = [row.split(",")[1] for row in etcdctl(self.cluster, *command).splitlines()]
+        assert hashes == [hashes[0]] * 3
+        # The members compare the hashes of their whole state themselves, and would raise an alarm.
+        assert etcdctl(self.cluster, "alarm", "list") == ""
 
-    def _start(self, verb, *arguments):
-        command = self.cluster.ctl_command(verb, *arguments, program=programs.etcdctl())
-        return self.cluster.sandbox.start(verb, *command)
+    def _outrun_the_log(self):
+        """Waits until a stopped member is so far behind that it needs a snapshot."""
+        # A leader keeps its log for a silent follower for three election timeouts.
+        time.sleep(4)
+        target = put(self.cluster, "step", "") + 2 * SNAPSHOT_COUNT
+        eventually(
+            "the load is written", lambda: put(self.cluster, "step", "") > target, interval=1
+        )
+
+    def _transfer_leadership(self, member):
+        def transfer():
+            [status] = json.loads(member.ctl("endpoint", "status", "-w", "json"))
+            member_id = status["Status"]["header"]["member_id"]
+            self.cluster.leader().ctl("move-leader", f"{member_id:x}")
+
+        retried(f"{member.name} leads", transfer)
 
 
-def etcdctl(cluster, *arguments):
-    return cluster.ctl(*arguments, program=programs.etcdctl())
+class Backup:
+    """A copy of the continuous backup as it is now, and the state that a restore must give."""
 
+    def __init__(self, site, tenure, key, name):
+        self.sandbox = site.cluster.sandbox
+        self.name = name
+        self.tenants = site.tenants.copy()
+        self.queue = set(site.session.acknowledged)
+        self.revision = put(site.cluster, "backup", name)
+        keys = ["get", "--prefix", "count/", "--keys-only", f"--rev={self.revision}"]
+        self.keys = set(etcdctl(site.cluster, *keys).split())
+        bucket = self.sandbox.path / f"bucket-{name}"
+        self.flags = [f"--backup-url=file://{bucket}", f"--backup-key-file={key}"]
+        self.flags.append(f"--to={self.revision}")
 
-def put(cluster, key, value):
-    """Writes a key, and returns the revision."""
-    return json.loads(etcdctl(cluster, "put", key, value, "-w", "json"))["header"]["revision"]
+        def copy():
+            shutil.rmtree(bucket, ignore_errors=True)
+            shutil.copytree(self.sandbox.path / "bucket", bucket)
+            run(*tenure, "backup", "restore", *self.flags, f"--output={bucket}.db")
+
+        retried("the backup has the revision", copy)
+
+    def check_restore(self, tenure):
+        """Restores the copy into a new cluster of `tenure`, and compares that cluster's state."""
+        options = {"command": [*tenure, "serve"], "zookeeper": True, "prefix": self.name}
+        cluster = Cluster(self.sandbox, 3, *SERVER_FLAGS, **options)
+        cluster.client_flags.append(AS_ROOT)
+        for member in cluster.members:
+            run(*tenure, "backup", "restore", *self.flags, *member.identity())
+        cluster.start()
+        self.tenants.check(cluster)
+        assert counted_keys(cluster) == self.keys
+        assert etcdctl(cluster, "get", "backup", "--print-value-only") == self.name
+        with zookeeper_client(cluster.connect_string) as client:
+            assert self.queue <= set(retried("a list", lambda: client.get_children("/queue")))
+        cluster.kill()
 
 
 def feature_levels(cluster):
