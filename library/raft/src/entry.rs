@@ -95,10 +95,27 @@ pub enum SliceError {
 /// so a slice from the network has been validated before the core sees it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(try_from = "crate::codec::DecodedSlice"))]
+#[cfg_attr(feature = "serde", serde(try_from = "DecodedSlice"))]
 pub struct LogSlice {
     prev: EntryId,
     entries: Vec<Entry>,
+}
+
+/// The decoded fields of a [`LogSlice`], before validation.
+#[cfg(feature = "serde")]
+#[derive(serde::Deserialize)]
+struct DecodedSlice {
+    prev: EntryId,
+    entries: Vec<Entry>,
+}
+
+#[cfg(feature = "serde")]
+impl TryFrom<DecodedSlice> for LogSlice {
+    type Error = SliceError;
+
+    fn try_from(DecodedSlice { prev, entries }: DecodedSlice) -> Result<LogSlice, SliceError> {
+        LogSlice::parse(prev, entries)
+    }
 }
 
 impl LogSlice {

@@ -41,8 +41,6 @@ pub mod takeover;
 mod transfer;
 
 // Optional extras.
-#[cfg(feature = "serde")]
-mod codec;
 pub mod invariants;
 mod proposals;
 

@@ -41,6 +41,7 @@ mod tables;
 mod applied;
 mod cost;
 mod operation;
+mod operation_counts;
 mod snapshot;
 mod state;
 mod store;
@@ -51,15 +52,17 @@ pub mod watch;
 #[cfg(test)]
 mod complexity_tests;
 
-pub use applied::{Applied, AppliedSummary, OperationCounts};
+pub use applied::{Applied, AppliedSummary};
 pub use cost::Cost;
 pub use garbage::Garbage;
 pub use hash::StateHash;
 pub use operation::Operation;
+pub use operation_counts::OperationCounts;
 pub use rejection::Rejection;
 pub use revision::{Cursor, Revision};
 pub use snapshot::Snapshot;
 pub use store::Store;
+pub use table::MAX_COMPARED_KEYS;
 pub use tables::access::Access;
 pub use tables::alarms::{Alarm, AlarmKind, MAX_ALARMS};
 pub use tables::cluster::{ApiVersion, ClusterCommand};
@@ -79,7 +82,6 @@ pub use tables::keys::request::{
 pub use tables::keys::response::{
     DeleteRangeResponse, Event, EventKind, KeyValue, PutResponse, RangeResponse,
 };
-pub use tables::keys::txn::execute::MAX_COMPARED_KEYS;
 pub use tables::keys::txn::response::{ResponseOp, TxnResponse};
 pub use tables::keys::values::Values;
 pub use tables::leases::{Lease, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, MAX_TTL_S};

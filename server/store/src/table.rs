@@ -10,6 +10,14 @@ use crate::tables::znodes::Outcome;
 use crate::wire::Reader;
 use crate::{Cursor, Rejection};
 
+/// The maximum number of keys that all comparisons of a writing transaction together may examine.
+///
+/// All members execute the comparisons in the apply loop, where they delay everything else
+/// (`docs/internals/design/store.md`). A comparison ends with the first key for
+/// which it does not hold. A comparison of values counts each [`crate::LARGE_VALUE_BYTES`] as
+/// another key.
+pub const MAX_COMPARED_KEYS: usize = 1 << 20;
+
 /// One component of the replicated state, such as the keys, the leases or the users. A clone must
 /// only increment a few reference counts, and later changes of the original do not affect it.
 pub(crate) trait Table {
@@ -116,7 +124,7 @@ impl Applying {
             responses,
             time_us,
             space_bytes: Some(u64::MAX),
-            max_compared_keys: crate::MAX_COMPARED_KEYS,
+            max_compared_keys: MAX_COMPARED_KEYS,
             changes: 0,
             operations: crate::OperationCounts::default(),
             work: crate::Work::default(),

@@ -4,6 +4,9 @@
 //! it is appended (paper §6). During a change of voters the configuration is *joint*: a decision
 //! needs a quorum of the old voters and a quorum of the new voters.
 
+#[cfg(feature = "serde")]
+mod decoded;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -38,7 +41,7 @@ pub struct Quorums {
 /// vote each.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(from = "crate::codec::DecodedVoters"))]
+#[cfg_attr(feature = "serde", serde(from = "decoded::DecodedVoters"))]
 pub struct Voters {
     /// Each voter with its number of votes, sorted by id.
     votes: Vec<(NodeId, u32)>,
@@ -222,7 +225,7 @@ pub enum InvalidConfiguration {
 /// The members of a cluster: its voters and learners.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(try_from = "crate::codec::DecodedConfiguration"))]
+#[cfg_attr(feature = "serde", serde(try_from = "decoded::DecodedConfiguration"))]
 pub struct Configuration {
     /// The voters (C-new, while the configuration is joint).
     pub voters: Voters,

@@ -21,13 +21,6 @@ use crate::{
     ValueView, Work,
 };
 
-/// The maximum number of keys that all comparisons of a writing transaction together may examine.
-///
-/// All members execute the comparisons in the apply loop, where they delay everything else
-/// (`docs/internals/design/store.md`). A comparison ends with the first key for
-/// which it does not hold. A comparison of values counts each [`LARGE_VALUE_BYTES`] as another key.
-pub const MAX_COMPARED_KEYS: usize = 1 << 20;
-
 /// Maximum total size of the values that a transaction keeps for its later comparisons.
 const MAX_CACHED_BYTES: usize = 64 << 20;
 

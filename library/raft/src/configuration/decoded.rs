@@ -1,4 +1,4 @@
-//! Validation of deserialized values (feature `serde`).
+//! Validation of deserialized configurations (feature `serde`).
 //!
 //! Bytes from a network or a disk are untrusted. Most types are valid for any values of their
 //! fields, but some have invariants. For these, serde first decodes a plain struct from this
@@ -10,29 +10,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::Deserialize;
 
-use crate::{
-    Configuration, Entry, EntryId, InvalidConfiguration, Learner, LogSlice, NodeId, Quorums,
-    SliceError, Voters,
-};
-
-/// The decoded fields of a [`LogSlice`], before validation.
-#[derive(Deserialize)]
-pub(crate) struct DecodedSlice {
-    prev: EntryId,
-    entries: Vec<Entry>,
-}
-
-impl TryFrom<DecodedSlice> for LogSlice {
-    type Error = SliceError;
-
-    fn try_from(DecodedSlice { prev, entries }: DecodedSlice) -> Result<LogSlice, SliceError> {
-        LogSlice::parse(prev, entries)
-    }
-}
+use super::{Configuration, InvalidConfiguration, Learner, Quorums, Voters};
+use crate::NodeId;
 
 /// The decoded fields of [`Voters`], before they are sorted and deduplicated.
 #[derive(Deserialize)]
-pub(crate) struct DecodedVoters {
+pub(super) struct DecodedVoters {
     votes: Vec<(NodeId, u32)>,
     quorums: Option<Quorums>,
 }
@@ -45,7 +28,7 @@ impl From<DecodedVoters> for Voters {
 
 /// The decoded fields of a [`Configuration`], before validation.
 #[derive(Deserialize)]
-pub(crate) struct DecodedConfiguration {
+pub(super) struct DecodedConfiguration {
     voters: Voters,
     old_voters: Option<Voters>,
     learners: BTreeMap<NodeId, Learner>,
