@@ -1,14 +1,11 @@
-//! The settings of the key-value store's continuous backup, and the recovery of states from that
-//! backup.
+//! The recovery of states from the key-value store's continuous backup.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use tempfile::TempDir;
-use tenure_backup::{
-    ContinuousBackup, ContinuousBackupError, Moment, Observer, Plan, Settings, Target,
-};
+use tenure_backup::{ContinuousBackup, ContinuousBackupError, Moment, Observer, Plan, Target};
 use tenure_disk::RealDisk;
 use tenure_kv::Kv;
 use tenure_replica::{Replay, Restore};
@@ -22,17 +19,6 @@ use crate::restore::{Keep, restore_replayed};
 /// While a backup is replayed, large values are moved from memory to files whenever they add up to
 /// this many bytes.
 const MAX_UNSAVED_BYTES: u64 = 128 << 20;
-
-/// The configuration of a cluster's continuous backup.
-#[derive(Clone, Debug)]
-pub struct BackupConfig {
-    /// The backup's bucket and encryption keys.
-    pub archive: ContinuousBackup,
-    /// The upload intervals, the retention and the object sizes.
-    pub settings: Settings,
-    /// Maximum size of the log, in bytes, that a member retains because it is not uploaded yet.
-    pub max_log_bytes: u64,
-}
 
 /// Returns the restore target for the state right after `revision` was written.
 pub fn revision_target(revision: i64) -> Target {

@@ -16,6 +16,7 @@ use tenure_service::activity::RecordOptions;
 use tenure_service::{AutoCompaction, Draining, Jwt, JwtSettings, MemoryProbe, RootPassword};
 use tenure_zookeeper::{Address, ClientAuth, Scheme};
 
+use crate::backup_config::BackupConfig;
 use crate::flag_names::{FLAG_NAMES, TLS_FLAG_NAMES};
 
 /// Maximum size of a command in the Raft log. It is enough for the largest etcd or ZooKeeper
@@ -159,7 +160,7 @@ pub struct Config {
     /// The settings of the ZooKeeper front end.
     pub zookeeper: tenure_zookeeper::Options,
     /// The configuration of the continuous backup, if it is enabled.
-    pub backup: Option<crate::backup::BackupConfig>,
+    pub backup: Option<BackupConfig>,
     /// Whether the member announces an artificial next peer protocol version and feature level, for
     /// tests of upgrades.
     pub imitates_next_release: bool,
@@ -188,17 +189,6 @@ pub enum ConfigError {
          one of its own first in --initial-advertise-peer-urls, or disable the gate"
     )]
     ForeignLocalAddress(std::net::IpAddr),
-    /// Root has started a member whose files belong to another user.
-    #[error(
-        "{data_dir} belongs to the user {owner}, who could not use the files that root would \
-         write there. Start the member as that user, or give the directory to root with `chown -R`"
-    )]
-    OtherUser {
-        /// The data directory.
-        data_dir: PathBuf,
-        /// The id of the user who owns the member's files.
-        owner: u32,
-    },
     /// A flag that requires a value is empty.
     #[error("--{flag} must not be empty")]
     Empty {

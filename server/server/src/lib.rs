@@ -7,6 +7,7 @@
 #![warn(missing_docs)]
 
 mod backup;
+mod backup_config;
 mod certificates;
 mod config;
 mod directories;
@@ -19,9 +20,9 @@ mod restore;
 mod salvage;
 mod serve;
 
-pub use backup::{BackupConfig, ReplayedState, revision_target};
+pub use backup::{ReplayedState, revision_target};
+pub use backup_config::BackupConfig;
 pub use config::{Config, ConfigError, imitates_next_release};
-pub use directories::check_user;
 pub use error::ServeError;
 pub use flag_names::FLAG_NAMES;
 pub use listeners::ListenError;

@@ -1,7 +1,6 @@
 //! Starts a member, runs it, and stops it cleanly.
 
 use std::future::Future;
-use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +16,12 @@ use tenure_service::{Jwt, OnPhase, Phase, Running};
 use tenure_zookeeper::{Address, ClientAuth, Ports};
 use tokio::task::JoinSet;
 
-use crate::backup::BackupConfig;
+use crate::backup_config::BackupConfig;
 use crate::certificates::MemberCertificates;
 use crate::config::{Config, ConfigError};
+use crate::directories::Directories;
 use crate::error::ServeError;
-use crate::{directories, listeners};
+use crate::listeners;
 
 /// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -159,12 +159,12 @@ async fn run_once(
     let mut running = Running::start(service_options, recovered)?;
     certificates.start_warnings(&mut running);
     let service = running.service().clone();
-    let moved = directories::moved(config);
+    let directories = Directories::record(config);
     let mut interrupt = pin!(async {
         tokio::select! {
             biased;
             () = shutdown => Cause::Shutdown,
-            path = moved => Cause::Moved(path),
+            error = directories.moved() => Cause::Fault(error.to_string()),
         }
     });
     running.spawn(migration.verifier(&service));
@@ -176,7 +176,7 @@ async fn run_once(
         migration.verified().await;
     };
     if let Err(cause) = supervise(&mut running, &migration, &mut interrupt, may_serve).await {
-        return stop(running, cause, JoinSet::new(), None, on_phase).await;
+        return stop(running, cause, JoinSet::new(), None, &directories, on_phase).await;
     }
     let late = listeners::for_clients(config, client_tls.as_ref(), |scope| !is_early(scope));
     client_listeners.extend(late.await?);
@@ -200,7 +200,7 @@ async fn run_once(
     running.announce(texts(&config.advertise_client_urls), on_phase.clone());
     let end = supervise(&mut running, &migration, interrupt, first_panic(&mut clients)).await;
     let (Ok(cause) | Err(cause)) = end.map(Cause::Fault);
-    stop(running, cause, clients, config.backup.as_ref(), on_phase).await
+    stop(running, cause, clients, config.backup.as_ref(), &directories, on_phase).await
 }
 
 fn log_start(running: &Running, config: &Config) {
@@ -314,8 +314,6 @@ enum Cause {
     /// The event loop has ended. Stopping the member returns the loop's error, if there is one.
     Ended,
     Fault(String),
-    /// The directory with this path was moved.
-    Moved(PathBuf),
     Restart,
 }
 
@@ -345,12 +343,13 @@ async fn stop(
     cause: Cause,
     mut clients: JoinSet<()>,
     backup: Option<&BackupConfig>,
+    directories: &Directories,
     on_phase: &OnPhase,
 ) -> Result<AfterStop, ServeError> {
     let member = running.service().member();
     let is_graceful = matches!(cause, Cause::Shutdown);
     let then = if matches!(cause, Cause::Restart) { AfterStop::Restart } else { AfterStop::Exit };
-    let error = if let Cause::Fault(why) = &cause { Some(why.clone()) } else { None };
+    let error = if let Cause::Fault(why) = cause { Some(why) } else { None };
     if then == AfterStop::Exit {
         on_phase(Phase::Stopping);
     }
@@ -375,10 +374,10 @@ async fn stop(
         tokio::time::timeout(CLIENTS_GRACE_PERIOD, all(&mut clients))
     );
     clients.shutdown().await;
-    if let Cause::Moved(path) = cause {
-        return Err(ServeError::Moved { path });
+    match end {
+        Ok(()) => Ok(then),
+        Err(error) => Err(directories.explain(error.into()).await),
     }
-    Ok(end.map(|()| then)?)
 }
 
 async fn all(tasks: &mut JoinSet<()>) {

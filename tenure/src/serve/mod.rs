@@ -108,7 +108,6 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
         Err(why) => return Err(ServeError::from(why).into()),
     };
     config.check_access()?;
-    tenure_server::check_user(&config.data_dir).map_err(ServeError::from)?;
     let audit = arguments.audit.start(&config.name)?;
     config.records.audit = audit.as_ref().map(|thread| thread.log.clone());
     #[cfg(feature = "otlp")]

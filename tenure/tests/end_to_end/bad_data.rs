@@ -59,6 +59,24 @@ async fn a_member_stops_when_its_data_directory_is_moved() {
 }
 
 #[tokio::test]
+async fn a_move_is_reported_although_a_checkpoint_fails_first() {
+    let mut cluster = Cluster::with_flags(1, &["--snapshot-count=1"]).await;
+    let member = &mut cluster.members[0];
+    let client = member.client();
+    client.put("key", "before").await.expect("a put");
+    fs::rename(&member.data_dir, member.data_dir.with_extension("moved")).expect("it is there");
+    let load = async {
+        while client.put("key", "after").await.is_ok() {}
+        std::future::pending().await
+    };
+    let status = tokio::select! {
+        status = member.ended() => status,
+        status = load => status,
+    };
+    assert_eq!(status.code(), Some(2), "{}", member.log());
+}
+
+#[tokio::test]
 async fn a_member_that_has_lost_its_name_warns() {
     const WARNING: &str = "the member had another name";
     let mut cluster = Cluster::with_flags(1, &[]).await;

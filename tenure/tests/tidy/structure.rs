@@ -176,8 +176,9 @@ fn expand(tree: &str) -> Vec<Path> {
     paths
 }
 
-/// Returns the imports of a module outside its tests, as paths from the crate's root. An import
-/// from another crate becomes a path below `module`, and so cannot form a cycle.
+/// Returns the imports of a module outside its tests, as paths from the crate's root. A path that
+/// the code spells out, such as `crate::a::A`, counts too. An import from another crate becomes a
+/// path below `module`, and so cannot form a cycle.
 fn imports(module: &[String], source: &str) -> Vec<Path> {
     let lines = code_lines(source)
         .map(|(_, line)| line)
@@ -196,7 +197,11 @@ fn imports(module: &[String], source: &str) -> Vec<Path> {
         }
         path
     };
-    trees.flat_map(expand).map(absolute).collect()
+    let words = code.split(|it: char| !it.is_alphanumeric() && it != '_' && it != ':');
+    let is_own_path = |word: &&str| word.starts_with("crate::") || word.starts_with("super::");
+    // A word that ends with `::` is the prefix of a use tree.
+    let spelled_out = words.filter(is_own_path).filter(|word| !word.ends_with("::"));
+    trees.chain(spelled_out).flat_map(expand).map(absolute).collect()
 }
 
 /// Returns the module that defines the item at `path`, following re-exports.
@@ -260,6 +265,9 @@ fn there_is_no_import_cycle() {
         ("b.rs", "use crate::A;"),
     ];
     assert_eq!(cycles(&modules(example.into_iter())).len(), 2, "one through a re-export is found");
+    let example =
+        [("lib.rs", ""), ("a.rs", "struct A(crate::b::B);"), ("b.rs", "use crate::a::A;")];
+    assert_eq!(cycles(&modules(example.into_iter())).len(), 2, "one without `use` is found");
     let mut found = Vec::new();
     for name in crates() {
         let files = rust_files_below(&crate_directory(&name).join("src"));

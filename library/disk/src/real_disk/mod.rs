@@ -13,7 +13,7 @@ mod direct_io;
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -39,6 +39,8 @@ pub struct RealDisk {
     directory: Option<File>,
     /// The device and the inode of the directory, which `path` must continue to name.
     inode: (u64, u64),
+    /// The id of the user who owns the directory.
+    owner: u32,
     /// The lock file, kept open to hold the lock. The kernel releases the lock when the process
     /// exits.
     _lock: File,
@@ -62,6 +64,7 @@ impl RealDisk {
         let directory = File::open(&path).map_err(io("open"))?;
         let metadata = directory.metadata().map_err(io("open"))?;
         let inode = (metadata.dev(), metadata.ino());
+        let owner = metadata.uid();
         let directory = Some(directory);
         let lock = OpenOptions::new()
             .create(true)
@@ -71,7 +74,9 @@ impl RealDisk {
             .open(path.join(LOCK_FILE))
             .map_err(io("open the lock file of"))?;
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Self { path, directory, inode, _lock: lock, uses_direct_io: false }),
+            Ok(()) => {
+                Ok(Self { path, directory, inode, owner, _lock: lock, uses_direct_io: false })
+            }
             Err(Errno::WOULDBLOCK) => Err(DiskError::InUse { path }),
             Err(errno) => Err(io("lock")(errno.into())),
         }
@@ -109,7 +114,7 @@ impl RealDisk {
         Self { directory: None, ..self }
     }
 
-    /// Returns the path of a file that is about to be changed. Fails if another directory, such as
+    /// Returns the path of a file that may be changed. Fails if another directory, such as
     /// a restored one, has taken the place of the locked one: its files are not ours.
     fn path_to_change(&self, name: &str) -> io::Result<PathBuf> {
         let metadata = fs::metadata(&self.path)?;
@@ -184,10 +189,13 @@ impl Disk for RealDisk {
     fn create(&self, name: &str) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
-        Ok(RealFile {
-            file: options.open(self.path_to_change(name)?)?,
-            direct: DirectIo::new(self.uses_direct_io),
-        })
+        let file = options.open(self.path_to_change(name)?)?;
+        // If root runs a service's member once, the service must still be able to use the files.
+        // Only root may give a file away, and some file systems refuse even that.
+        if file.metadata()?.uid() != self.owner {
+            let _ = fchown(&file, Some(self.owner), None);
+        }
+        Ok(RealFile { file, direct: DirectIo::new(self.uses_direct_io) })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
