@@ -3,6 +3,7 @@
 //! A frozen member still accepts connections, so only a timeout reveals it. Trying the endpoints
 //! one after another would cost that timeout for each request.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -62,25 +63,46 @@ pub(crate) async fn request_hedged<T>(
 }
 
 /// Like [`request_hedged`], but repeats the request for as long as the endpoints are unavailable.
+/// Each endpoint is retried on its own, so a frozen one does not delay the others' retries.
 ///
-/// Fails if a server rejects the request, or if no endpoint is reachable in the first round.
+/// Fails if a server rejects the request, or if no endpoint is reachable at its first attempt.
 pub(crate) async fn retry_until_answered<T>(
     options: &Options,
     call: impl AsyncFn(Connection) -> Result<T, Status>,
 ) -> Result<T, Failure> {
-    let mut was_reached = false;
-    loop {
-        let attempts = options.endpoints()?.iter().map(|it| attempt(options, it, &call));
-        let misses = match first_success(attempts).await {
-            Ok(result) => return result,
-            Err(misses) => misses,
-        };
-        was_reached |= misses.iter().any(|miss| miss.was_reached);
-        if !was_reached {
-            return Err(unreachable(misses));
+    let endpoints = options.endpoints()?;
+    let attempt_at = async |position: usize| attempt(options, &endpoints[position], &call).await;
+    retry_each(endpoints.len(), attempt_at).await.map_err(unreachable)?
+}
+
+/// Starts `count` attempts like [`first_success`], and repeats each that fails after a pause.
+async fn retry_each<T>(
+    count: usize,
+    attempt: impl AsyncFn(usize) -> Result<T, Miss>,
+) -> Result<T, Vec<Miss>> {
+    let start = async |position: usize, is_retry: bool| {
+        if is_retry {
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        (position, attempt(position).await)
+    };
+    let mut waiting = 0..count;
+    let mut running = FuturesUnordered::new();
+    let mut misses = BTreeMap::new();
+    let mut was_reached = false;
+    while was_reached || misses.len() < count {
+        running.extend(waiting.next().map(|position| start(position, false)));
+        match tokio::time::timeout(HEDGE_DELAY, running.next()).await {
+            Ok(Some((_, Ok(response)))) => return Ok(response),
+            Ok(Some((position, Err(miss)))) => {
+                was_reached |= miss.was_reached;
+                misses.insert(position, miss);
+                running.push(start(position, true));
+            }
+            Ok(None) | Err(_) => {}
+        }
     }
+    Err(misses.into_values().collect())
 }
 
 /// Sends a request to one endpoint. An `Ok(Err(_))` is a rejection that any endpoint would repeat.
@@ -104,4 +126,33 @@ async fn attempt<T>(
 fn unreachable(misses: Vec<Miss>) -> Failure {
     let texts: Vec<String> = misses.into_iter().map(|miss| miss.text).collect();
     Failure::new(exit::ERROR, unreachable_message(&texts))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    fn miss(was_reached: bool) -> Miss {
+        Miss { text: String::new(), was_reached }
+    }
+
+    #[tokio::test]
+    async fn a_frozen_endpoint_does_not_delay_the_retry_of_another() {
+        let has_failed = Cell::new(false);
+        let attempt = async |position| match position {
+            0 => std::future::pending().await,
+            _ if has_failed.replace(true) => Ok(position),
+            _ => Err(miss(true)),
+        };
+        let result = tokio::time::timeout(Duration::from_mins(1), retry_each(2, attempt)).await;
+        assert!(matches!(result, Ok(Ok(1))));
+    }
+
+    #[tokio::test]
+    async fn unreachable_endpoints_are_not_retried_forever() {
+        let result = retry_each(2, async |_| Err::<(), _>(miss(false))).await;
+        assert!(result.is_err_and(|misses| misses.len() == 2));
+    }
 }
