@@ -49,6 +49,23 @@ pub(super) async fn restore(client: &mut Client, old: &Node) -> Result<()> {
     }
 }
 
+/// Reports, in a dry run, that [`restore`] would take long.
+pub(super) async fn preview(client: &mut Client, old: &Node) {
+    let target = counter(&old.stat());
+    if target < LONG_DISTANCE {
+        return;
+    }
+    let path = String::from_utf8_lossy(old.path());
+    let current = client.stat(&path).await.map_or(0, |stat| counter(&stat));
+    let distance = target.saturating_sub(current);
+    if distance >= LONG_DISTANCE {
+        eprintln!(
+            "Note: the sequence counter of {path} has to advance, for which --apply creates and \
+             deletes a child {distance} times."
+        );
+    }
+}
+
 async fn advance(client: &mut Client, path: &str, target: u32) -> Result<(), ClientError> {
     let mut distance = target.saturating_sub(counter(&client.stat(path).await?));
     if distance >= LONG_DISTANCE {

@@ -60,9 +60,11 @@ pub(super) async fn restore(
         };
         walk.report(&path, result)?;
     }
-    if how.apply {
-        for old in parents {
+    for old in parents {
+        if how.apply {
             znode_counters::restore(walk.client, old).await?;
+        } else {
+            znode_counters::preview(walk.client, old).await;
         }
     }
     walk.finish()
