@@ -251,9 +251,8 @@ fn definition() -> clap::Command {
 
 /// Returns the definition of all commands and options, from which the man pages and completion
 /// scripts are generated. It has the options of the workbench only if that is installed.
-pub(crate) fn full_definition() -> clap::Command {
-    workbench::definitions()
-        .map_or_else(definition, |commands| Cli::command().subcommands(commands))
+pub(crate) fn full_definition() -> std::io::Result<clap::Command> {
+    Ok(Cli::command().subcommands(workbench::definitions()?))
 }
 
 #[cfg(test)]

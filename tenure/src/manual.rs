@@ -10,15 +10,18 @@ use crate::{cli, stdout};
 
 /// Prints the completion script of `shell`.
 pub(crate) fn print_completions(shell: Shell) -> ExitCode {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut cli::full_definition(), "tenure", &mut script);
-    exit_code("the completions", stdout::write(script))
+    let printed = cli::full_definition().and_then(|mut definition| {
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut definition, "tenure", &mut script);
+        stdout::write(script)
+    });
+    exit_code("the completions", printed)
 }
 
 /// Writes a man page for each command into `directory`: `tenure.1`, `tenure-serve.1`, …
 pub(crate) fn write_pages(directory: &Path) -> ExitCode {
     let written = fs::create_dir_all(directory)
-        .and_then(|()| clap_mangen::generate_to(cli::full_definition(), directory));
+        .and_then(|()| clap_mangen::generate_to(cli::full_definition()?, directory));
     exit_code(&directory.display().to_string(), written)
 }
 
@@ -61,7 +64,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let pages = directory.path().join("man1");
         assert_eq!(write_pages(&pages), ExitCode::SUCCESS);
-        let count = check(&cli::full_definition(), "tenure", &pages);
+        let count = check(&cli::full_definition().expect("a definition"), "tenure", &pages);
         let written = fs::read_dir(&pages).expect("the directory");
         assert_eq!(written.count(), count, "a page without its command");
         assert_eq!(

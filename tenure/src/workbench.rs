@@ -22,10 +22,15 @@ pub(crate) fn summaries() -> impl Iterator<Item = clap::Command> {
     COMMANDS.into_iter().map(|(name, about)| clap::Command::new(name).about(about))
 }
 
-/// Returns the commands of the workbench with their options, or `None` if it is not installed.
-pub(crate) fn definitions() -> Option<Vec<clap::Command>> {
-    let output = command().ok()?.arg("describe").output().ok()?;
+/// Returns the commands of the workbench with their options, or only their summaries if it is not
+/// installed. Fails if it is installed, but cannot describe them.
+pub(crate) fn definitions() -> io::Result<Vec<clap::Command>> {
+    let output = match command()?.arg("describe").output() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(summaries().collect()),
+        output => output?,
+    };
     tenure_ctl::description::subcommands(output.stdout)
+        .ok_or_else(|| io::Error::other(format!("{PROGRAM} does not describe its commands")))
 }
 
 /// Whether `arguments`, without the program's name, run a command of the workbench or ask for its

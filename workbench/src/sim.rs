@@ -511,7 +511,7 @@ mod tests {
         let arguments = parse("sim --seeds 5 --members 3 --mix typical").unwrap();
         let replay = arguments.changes.replay(17);
         assert_eq!(replay, "cargo sim --seed 17 --trace --mix typical --members 3");
-        let again = parse(replay.split_once("-- ").unwrap().1).unwrap();
+        let again = parse(replay.strip_prefix("cargo ").unwrap()).unwrap();
         assert!(again.trace_arguments.trace && again.seed == Some(17));
         assert_eq!(again.changes.plan(17).cluster.members, 3);
         let set = parse("sim --seed 4 --set clients=1 --set loss-ppm=0").unwrap().changes.replay(4);

@@ -2,7 +2,7 @@
 //! another. A description has what the help shows, and no rules for parsing.
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, ArgAction, Command, ValueHint};
 use serde_json::{Value, json};
 
 /// Describes `command`, with its visible arguments and subcommands.
@@ -54,6 +54,7 @@ fn describe_argument(argument: &Arg) -> Value {
         "is_required": argument.is_required_set(),
         "is_last": argument.is_last_set(),
         "is_list": matches!(argument.get_action(), ArgAction::Append),
+        "hint": format!("{:?}", argument.get_value_hint()),
         "takes_value": argument.get_action().takes_values(),
         "value_names": names.map(clap::builder::Str::as_str).collect::<Value>(),
         "defaults": defaults.map(|it| it.to_str()).collect::<Value>(),
@@ -97,6 +98,7 @@ fn read_argument(description: &'static Value) -> Option<Arg> {
     let is_list = description["is_list"].as_bool()?;
     let argument = argument
         .action(if is_list { ArgAction::Append } else { ArgAction::Set })
+        .value_hint(description["hint"].as_str()?.parse().unwrap_or(ValueHint::Unknown))
         .value_names(read_list(&description["value_names"], Value::as_str)?)
         .default_values(read_list(&description["defaults"], Value::as_str)?);
     let choices = read_list(&description["choices"], |choice| {

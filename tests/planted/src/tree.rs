@@ -197,6 +197,7 @@ pub fn copy(
     plant(&mut files, faults)?;
     let manifest = self::source(&files, "tenure/Cargo.toml");
     let manifest = manifest.replacen("[package]", "[package]\nautobins = false", 1);
+    let manifest = manifest.replacen("default-run = \"tenure\"\n", "", 1);
     let binary = format!("\n[[bin]]\nname = \"{REAL_BINARY}\"\npath = \"src/main.rs\"\n");
     files.insert("tenure/Cargo.toml".to_owned(), (manifest + &binary).into());
     mark_version(&mut files)?;
