@@ -63,6 +63,7 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     let marks = [Mark::CheckpointExtended, Mark::SnapshotInstalled, Mark::PowerLost];
     let reports = play(&marks, |plan| {
         plan.faults_us = 20 * SECOND_US;
+        plan.cluster.faults.power_loss_us = Some(5 * SECOND_US);
         plan.clients =
             ClientPlan { think_us: 20_000, value_bytes: VALUE_BYTES, ..plan.clients.clone() };
         plan.clients.weights.compact = 0;

@@ -115,6 +115,10 @@ fn quotas_reject_writes_and_report_their_usage_under_faults() {
 fn read_only_sessions_read_and_are_handed_back_under_faults() {
     search("a read-only client that reads, is refused a write, and writes later", |seed| {
         let mut run = Run::new(Plan { zookeeper_clients: 8, ..Plan::typical(seed) });
+        // The drawn faults rarely leave a member without a quorum for long enough.
+        let links = vec![(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)];
+        run.intervene(START_US, Intervention::Cut { links: links.clone() });
+        run.intervene(START_US + LASTS_US / 2, Intervention::Heal { links });
         // The number of these three steps that each client has taken.
         let steps = Rc::new(RefCell::new([0; 8]));
         let listener = Rc::clone(&steps);
