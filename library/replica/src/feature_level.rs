@@ -22,7 +22,7 @@ impl FeatureLevel {
     /// implements.
     pub const MAX: FeatureLevel = FeatureLevel(u8::MAX);
 
-    /// Returns the level of the state machine `M`, or the artificial level that follows it.
+    /// Returns the level of the state machine, or the artificial level that follows it.
     pub(crate) fn of(machine_type: &MachineType, imitates_next_release: bool) -> FeatureLevel {
         FeatureLevel(machine_type.feature_level.saturating_add(imitates_next_release.into()))
     }

@@ -167,7 +167,8 @@ impl SnapshotStream {
             return None;
         }
         self.acked_offset = self.acked_offset.max(offset);
-        if self.is_retransmission_overdue(offset) || self.last_missing < Some(offset) {
+        let has_passed_gap = self.last_missing.is_some_and(|missing| missing < offset);
+        if self.is_retransmission_overdue(offset) || has_passed_gap {
             self.last_missing = None;
         }
         let mut acknowledged: Option<(usize, Sample)> = None;

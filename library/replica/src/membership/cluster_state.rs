@@ -111,7 +111,7 @@ pub(crate) enum ClusterCommand {
 
 impl ClusterState {
     /// Returns the structure of the state type at the cluster's feature level, if that structure is
-    /// known and this release of `M` has a higher level.
+    /// known and this release has a higher level.
     pub(crate) fn older_state(&self, machine_type: &MachineType) -> Option<&Shape> {
         Some(&*self.schema.state)
             .filter(|shape| self.level < machine_type.feature_level && shape.is_known())

@@ -59,7 +59,7 @@ impl Manifest {
         Some(Manifest { snapshot, state_hash, state_machine })
     }
 
-    /// Checks that the state machine `M` has written the snapshot.
+    /// Checks that a state machine of this type has written the snapshot.
     ///
     /// # Errors
     ///

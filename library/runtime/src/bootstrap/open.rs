@@ -261,12 +261,7 @@ pub(crate) async fn open(
     let has_new_flag = options.force_new_cluster && !record.was_forced && !is_new;
     let is_forcing = has_new_flag || replaced.is_some() || record.is_forcing;
     if options.force_new_cluster && record.was_forced {
-        tracing::warn!(
-            "{} is ignored: it was already set at the previous start; members added since are \
-             kept. It should be removed. If a majority is lost again, start this member without \
-             it, and then with it",
-            options.option_names.force_new_cluster
-        );
+        warn_of_stale_flag(options);
     } else if record.was_forced && record.fault.is_some() {
         // `check` rejects this start below, but it must still count as a start without the flag.
         record.was_forced = false;
@@ -442,6 +437,16 @@ fn check_owner(options: &Options, members: &Configuration, id: NodeId) -> Result
     });
     let data_dir = options.data_dir.clone();
     Err(StartError::OtherMember { data_dir, owner, named, names: options.option_names })
+}
+
+/// Logs that the option `force_new_cluster` is still set after it has taken effect.
+fn warn_of_stale_flag(options: &Options) {
+    tracing::warn!(
+        "{} is ignored: it was already set at the previous start; members added since are \
+             kept. It should be removed. If a majority is lost again, start this member without \
+             it, and then with it",
+        options.option_names.force_new_cluster
+    );
 }
 
 /// Logs a change of the member's name, which is often the first sign that its settings were lost.

@@ -2,8 +2,8 @@
 //!
 //! The replica and the runtime use a [`StateMachine`](super::StateMachine) only through these
 //! types. So they are compiled once, and a program compiles for each of its machines only the
-//! forwarding methods in this module. The price is one allocation for each decoded command, and one
-//! for each output that is used.
+//! forwarding methods in this module. The price is one allocation each time that a command is
+//! decoded, and one for each output that is used.
 //!
 //! A value that is converted back to another machine's type is a bug, and causes a panic.
 
