@@ -26,7 +26,7 @@ pub struct Manifest {
     pub snapshot: Snapshot,
     /// The hash of the state, if it is known.
     pub state_hash: Option<u64>,
-    /// The [name](StateMachine::name) of the state machine that wrote the snapshot.
+    /// The [name](tenure_replica::StateMachine::name) of the state machine that wrote the snapshot.
     pub state_machine: String,
 }
 
