@@ -64,6 +64,9 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     let reports = play(&marks, |plan| {
         plan.faults_us = 20 * SECOND_US;
         plan.cluster.faults.power_loss_us = Some(5 * SECOND_US);
+        // A leader keeps its log for a silent follower for a few seconds, and then sends a
+        // snapshot.
+        plan.cluster.faults.mean_down_us = 5 * SECOND_US;
         plan.clients =
             ClientPlan { think_us: 20_000, value_bytes: VALUE_BYTES, ..plan.clients.clone() };
         plan.clients.weights.compact = 0;
