@@ -39,7 +39,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             continue;
         };
         if is_selected {
-            best = shorten(switch, best, Random(first));
+            best = shorten(switch, best, Random::new(first));
         }
         let Plan { steps, length_ms, .. } = &best.plan;
         println!(
