@@ -14,7 +14,7 @@
 //! the random salt, so the nonce can be constant. The associated data are the header and the
 //! object's name. Without encryption, the tag is a CRC-32C of the associated data and the content.
 
-#[cfg_attr(not(feature = "encryption"), path = "encryption/no_key.rs")]
+#[cfg_attr(not(feature = "encryption"), path = "no_key.rs")]
 mod key;
 
 use std::fmt;
