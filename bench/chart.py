@@ -45,7 +45,7 @@ def draw_axes(axes, theme, left, right):
     ticks = range(math.ceil(left), math.floor(right) + 1)
     axes.set_xticks(ticks, [f"{10 ** abs(it)}×" if it else "equal" for it in ticks])
     axes.set_xlim(left, right)
-    axes.set_xlabel("ratio of the medians, on a logarithmic scale", color=theme.text, size=9)
+    axes.set_xlabel("ratio, on a logarithmic scale", color=theme.text, size=9)
     axes.invert_yaxis()
     axes.tick_params(length=0, labelcolor=theme.text)
     axes.spines[:].set_visible(False)

@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import re
 import statistics
 import sys
 
@@ -127,3 +128,14 @@ def table(headings, rows, labels=1):
     lines = ["| " + " | ".join(map(cell, row)) + " |" for row in [headings, *rows]]
     lines.insert(1, "|" + "---|" * labels + "---:|" * (len(headings) - labels))
     return "\n".join(lines)
+
+
+def cells(report):
+    """Yields the row's label, the column's heading and the text of each cell of each table."""
+    for markdown in re.findall(r"(?:^\|.*\n?)+", report, re.MULTILINE):
+        lines = [line.split("|")[1:-1] for line in markdown.splitlines()]
+        headings, _, *rows = [[text.strip(" *") for text in line] for line in lines]
+        # A row with only a label is the heading of a group.
+        for row in filter(lambda row: any(row[1:]), rows):
+            for heading, text in zip(headings, row, strict=True):
+                yield row[0], heading, text

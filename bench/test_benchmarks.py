@@ -5,6 +5,8 @@ import shlex
 
 import pytest
 
+from bench.rounds import cells
+
 # The rows that may have something other than a positive number.
 EXEMPT_ROWS = re.compile(
     "failed writes|other failures|over the quota|groups that it leads|join: first read"
@@ -71,17 +73,6 @@ def run_benchmark(sandbox, arguments):
             process.stop()
         print(path.read_text())
     return path.read_text()
-
-
-def cells(report):
-    """Yields the row's label, the column's heading and the text of each cell of each table."""
-    for table in re.findall(r"(?:^\|.*\n)+", report, re.MULTILINE):
-        lines = [line.split("|")[1:-1] for line in table.splitlines()]
-        headings, _, *rows = [[text.strip(" *") for text in line] for line in lines]
-        # A row with only a label is the heading of a group.
-        for row in filter(lambda row: any(row[1:]), rows):
-            for heading, text in zip(headings, row, strict=True):
-                yield row[0], heading, text
 
 
 def check_figures(report, columns):

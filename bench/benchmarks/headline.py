@@ -1,16 +1,11 @@
-"""The figures of README.md, beside etcd.
+"""The main figures of README.md, beside etcd.
 
 Measures three members of each system with default settings, in alternating rounds. Takes about six
 minutes. docs/reference/benchmarks.md describes each row.
 """
 
-import datetime
 import json
-import os
-import re
 import statistics
-import sys
-import textwrap
 import time
 from functools import partial
 
@@ -19,7 +14,6 @@ from bench.generators import stock, stock_load, stock_program
 from bench.rounds import MIB, add_rounds, bold, run_rounds, table
 from bench.servers import OTHER_BUILD, SYSTEMS, absolute_path, etcd, new_cluster
 from tests.harness import programs
-from tests.harness.processes import ROOT, output
 
 KEYS = 50_000
 
@@ -36,36 +30,20 @@ KEEP_ALIVE = "Lease keep-alive latency of one client, ms"
 HIGHER_IS_BETTER = [PUTS, READS, KUBERNETES]
 ROWS = [*HIGHER_IS_BETTER, PUT_LATENCY, KILLED, FROZEN, MEMORY, COMPACTION, SNAPSHOT, KEEP_ALIVE]
 
-README = ROOT / "README.md"
-SECTION = re.compile(r"(?<=<!-- headline -->).*?(?=<!-- /headline -->)", re.DOTALL)
-PICTURE = """\
-<picture>
-  <source media="(prefers-color-scheme: dark)" srcset="docs/images/headline-dark.svg">
-  <img alt="A bar chart of the ratios in the table below" src="docs/images/headline-light.svg">
-</picture>"""
-
 
 def add_arguments(parser):
     add_rounds(parser, seconds=3)
-    output_group = parser.add_mutually_exclusive_group()
-    output_group.add_argument("--write", action="store_true", help="update README.md and its chart")
     text = "compare with this binary of Tenure, instead of etcd"
-    output_group.add_argument("--other-build", type=absolute_path, metavar="PATH", help=text)
+    parser.add_argument("--other-build", type=absolute_path, metavar="PATH", help=text)
 
 
 def main(options):
     if options.other_build:
         compare_builds(options.rounds, options.seconds, options.other_build)
         return
-    if options.write and not SECTION.search(README.read_text()):
-        sys.exit("README.md lacks the markers <!-- headline --> and <!-- /headline -->")
     for build in (programs.tenure, etcd, stock_program):
         build()
-    medians = measure(options.rounds, options.seconds)
-    report = f"{format_table(medians)}\n\n{describe_run(options.rounds)}"
-    print(report)
-    if options.write:
-        write(README, medians, report)
+    print(format_table(measure(options.rounds, options.seconds)))
 
 
 def measure(rounds, seconds):
@@ -143,30 +121,3 @@ def format_table(medians):
         is_ahead = advantage(row, own, other) > 1
         rows.append([row, bold(own), other] if is_ahead else [row, own, bold(other)])
     return table(["", *SYSTEMS], rows)
-
-
-def version(system, program):
-    return re.search(rf"{system} Version: (\S+)", output(program, "--version"))[1]
-
-
-def describe_run(rounds):
-    statistic = f"Medians of {rounds} alternating rounds" if rounds > 1 else "One round"
-    sentence = (
-        f"{statistic} of [`bench/run headline`](docs/reference/benchmarks.md#the-headline-figures) "
-        f"on {datetime.date.today()}, in which three members of Tenure "
-        f"{version('Tenure', programs.tenure())} or etcd {version('etcd', etcd())} shared "
-        f"{len(os.sched_getaffinity(0))} cores with a stock client (with our own for the pauses)."
-    )
-    return textwrap.fill(sentence, 100, break_on_hyphens=False)
-
-
-def write(readme, medians, report):
-    """Replaces the marked section of `readme`, and draws the charts that it shows."""
-    # Importing matplotlib at the top would delay every benchmark, and the list of them.
-    from bench import chart
-
-    advantages = {re.sub(", (ms|MiB)$", "", row): advantage(row, *medians[row]) for row in medians}
-    for name, theme in chart.THEMES.items():
-        path = readme.parent / f"docs/images/headline-{name}.svg"
-        chart.draw_advantages(advantages, theme, path)
-    readme.write_text(SECTION.sub(lambda _: f"\n{PICTURE}\n\n{report}\n", readme.read_text()))

@@ -39,8 +39,8 @@ ENTRIES = "entries"
 PASSWORD = "secret"
 UNUSED_HOST = "127.3.0.1"
 QUIET_LIMIT_MS = 500
-# Three long entries in a row miss the target, because three members apply them on two cores. This
-# bound only keeps that from getting worse (docs/reference/benchmarks.md).
+# Three long entries in a row miss the target, because three members apply them on two cores. Each
+# member admits one heavy write at a time. This bound only keeps the wait from getting worse.
 LONG_ENTRIES_LIMIT_MS = 1300
 ROOT_LIMIT_MS = 2000
 ROOT_TIMEOUT_SECONDS = 5

@@ -19,6 +19,9 @@ from bench.servers import LARGE_QUOTA, SYSTEMS, cpu_seconds, new_cluster
 from tests.harness import programs
 from tests.harness.waiting import eventually
 
+CHART = programs.TARGET / "large-cluster.svg"
+CPU = "CPU time per write, µs"
+SLOWEST = "slowest write, ms"
 SAMPLE = ["seconds", "writes /s", "median", "p99", "slowest", "resident", "anonymous"]
 THREAD_TIME = re.compile(r'tenure_thread_cpu_seconds_total\{thread="(.*)"\}')
 # Threads with less CPU time per write are left out of the table.
@@ -46,7 +49,7 @@ def main(options):
     from bench import chart
 
     programs.TARGET.mkdir(exist_ok=True)
-    chart.draw_steady_state(samples, programs.TARGET / "large-cluster.svg")
+    chart.draw_steady_state(samples, CHART)
 
 
 def measure(options, samples, sandbox, system):
@@ -66,7 +69,7 @@ def measure(options, samples, sandbox, system):
     seconds_before, threads_before = cpu_seconds(cluster), thread_seconds(cluster)
     load.finish(2 * options.seconds + 60)
     each_write = 1e6 / (options.rate * options.seconds)
-    yield "CPU time per write, µs", (cpu_seconds(cluster) - seconds_before) * each_write
+    yield CPU, (cpu_seconds(cluster) - seconds_before) * each_write
     for name, seconds in (thread_seconds(cluster) - threads_before).most_common():
         if seconds * each_write >= MIN_THREAD_MICROSECONDS:
             yield f"of which the threads `{name}`", seconds * each_write
@@ -93,6 +96,6 @@ def summarize(samples):
     yield "median latency of the median sample, ms", statistics.median(column("median"))
     yield "p99 of the median sample, ms", statistics.median(column("p99"))
     yield "p99 of the worst sample, ms", max(column("p99"))
-    yield "slowest write, ms", max(column("slowest"))
+    yield SLOWEST, max(column("slowest"))
     yield "peak resident memory of a member, MiB", max(column("resident"))
     yield "peak anonymous memory of a member, MiB", max(column("anonymous"))

@@ -1,13 +1,13 @@
 """Slow links, cut links and slow leaders, beside etcd and ZooKeeper.
 
-Runs `tenure bench zones` without and with TLS. A round takes half an hour. Needs Java and Maven.
+Runs `tenure bench zones`. A round of all scenarios takes 15 minutes. Needs Java and Maven.
 
-    bench/run zones -- latency-3 slow-cpu --rounds 3
+    bench/run zones -- latency-3 slow-cpu --tls --rounds 3
 """
 
 from bench.servers import etcd
 from tests.harness import programs
-from tests.harness.processes import stream
+from tests.harness.processes import output
 from tests.harness.sandbox import Sandbox
 
 
@@ -26,6 +26,4 @@ def main(options):
             "--write-out=markdown",
             *options.arguments,
         ]
-        stream(programs.tenure(), "bench", "zones", *arguments)
-        print(flush=True)
-        stream(programs.tenure(), "bench", "zones", *arguments, "--tls")
+        print(output(programs.tenure(), "bench", "zones", *arguments, stderr=None))
