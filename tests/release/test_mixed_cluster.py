@@ -57,8 +57,8 @@ def test_snapshot_transfer(sandbox, arm64, sender_is_arm64):
     check_equal_states(cluster, keys=30)
 
     receiver.kill()
-    # The leader keeps its log for a follower that has responded recently.
-    time.sleep(2 * ELECTION_TIMEOUT_SECONDS)
+    # The leader keeps its log for a follower that has responded within 2.25 election timeouts.
+    time.sleep(3 * ELECTION_TIMEOUT_SECONDS)
     write(sender, "missed")
     cluster.start()
     assert receiver.metrics()["tenure_snapshots_installed_total"] >= 1
