@@ -4,8 +4,8 @@ Nodes update their Leases at a fixed rate, with a comparison of the revision. On
 updates a pod instead. Each member has a watcher of all keys that asks for previous values. All pods
 are listed five times between two compactions. target/large-cluster.svg shows latency and memory.
 
-100,000 nodes make 10,000 writes a second. Refused writes are repeated. If a system does not keep up
-with `--rate` on this machine, the run fails at a timeout: choose a lower rate.
+100,000 nodes make 10,000 writes a second. Writes that are refused or time out are repeated. If a
+system does not keep up with `--rate` on this machine, the run fails: choose a lower rate.
 """
 
 import re

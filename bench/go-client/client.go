@@ -94,12 +94,16 @@ func getExisting(kv etcd.KV, key string, options ...etcd.OpOption) {
 	}
 }
 
-// putIf updates a key as kube-apiserver does, if its mod_revision has the relation `operator` to
-// `revision`. It returns the new revision.
-func putIf(kv etcd.KV, key, value, operator string, revision int64) int64 {
+// compareAndPut returns the transaction with which kube-apiserver updates a key: it puts the value
+// if the key's mod_revision has the relation `operator` to `revision`, and otherwise gets the key.
+func compareAndPut(key, value, operator string, revision int64) etcd.Op {
 	condition := []etcd.Cmp{etcd.Compare(etcd.ModRevision(key), operator, revision)}
-	request := etcd.OpTxn(condition, []etcd.Op{etcd.OpPut(key, value)}, []etcd.Op{etcd.OpGet(key)})
-	response := do(kv, request).Txn()
+	return etcd.OpTxn(condition, []etcd.Op{etcd.OpPut(key, value)}, []etcd.Op{etcd.OpGet(key)})
+}
+
+// putIf sends a compareAndPut whose comparison must hold. It returns the new revision.
+func putIf(kv etcd.KV, key, value, operator string, revision int64) int64 {
+	response := do(kv, compareAndPut(key, value, operator, revision)).Txn()
 	if !response.Succeeded {
 		log.Fatalf("the mod_revision of %s is not %s %d", key, operator, revision)
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"slices"
 	"strconv"
@@ -43,18 +44,18 @@ func podObject(pod int) string {
 	return text.String()
 }
 
-// A retryingKV repeats the requests that an overloaded server refuses, as Kubernetes' components
-// do. A stall then shows in the latencies, and does not end the run.
-type retryingKV struct{ etcd.KV }
+// The errors of an overloaded server, after which Kubernetes' components repeat a write. A stall
+// then shows in the latencies, and does not end the run.
+var overloadErrors = []error{
+	rpctypes.ErrTooManyRequests,
+	rpctypes.ErrTimeout,
+	rpctypes.ErrTimeoutDueToLeaderFail,
+	rpctypes.ErrTimeoutDueToConnectionLost,
+	rpctypes.ErrLeaderChanged,
+}
 
-func (kv retryingKV) Do(ctx context.Context, request etcd.Op) (etcd.OpResponse, error) {
-	for {
-		response, err := kv.KV.Do(ctx, request)
-		if !errors.Is(err, rpctypes.ErrTooManyRequests) {
-			return response, err
-		}
-		time.Sleep(retryDelay)
-	}
+func isOverload(err error) bool {
+	return slices.ContainsFunc(overloadErrors, func(known error) bool { return errors.Is(err, known) })
 }
 
 // An object is a key that is updated with a comparison of its revision, by one writer at a time.
@@ -66,7 +67,26 @@ type object struct {
 func (it *object) update(kv etcd.KV, key, value string) {
 	it.Lock()
 	defer it.Unlock()
-	it.revision = putIf(retryingKV{kv}, key, value, "=", it.revision)
+	request := compareAndPut(key, value, "=", it.revision)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	for attempt := 0; ; attempt++ {
+		response, err := kv.Do(ctx, request)
+		if isOverload(err) {
+			time.Sleep(retryDelay)
+			continue
+		}
+		check(err)
+		if result := response.Txn(); result.Succeeded {
+			it.revision = result.Header.Revision
+		} else if attempt > 0 {
+			// The key has no other writer, so an attempt that timed out has been applied.
+			it.revision = result.Responses[0].GetResponseRange().Kvs[0].ModRevision
+		} else {
+			log.Fatalf("the mod_revision of %s is not %d", key, it.revision)
+		}
+		return
+	}
 }
 
 type largeCluster struct {
