@@ -1,10 +1,12 @@
 """Tests of the arithmetic and the formats of the reports, with made-up figures."""
 
+import re
+
 import pytest
 
 from bench import documents
 from bench.benchmarks import headline, large_cluster, page, shapes
-from bench.rounds import Results, cell, run_rounds, table
+from bench.rounds import Results, cell, cells, run_rounds, table
 from bench.servers import SYSTEMS
 from tests.harness import programs
 
@@ -102,6 +104,17 @@ def test_the_page_refuses_a_binary_that_changes(root, monkeypatch):
     """A rebuild during the run would mix the figures of two builds."""
     with pytest.raises(SystemExit, match="has changed"):
         generate_page(monkeypatch, 20, lambda: (root / "tenure").write_text("second build"))
+
+
+def test_the_documents_have_their_blocks():
+    """Otherwise, `bench/run page` would refuse to start."""
+    documents.check_blocks(page.ROOT, [page.SETUP, *page.BENCHMARKS])
+
+
+def test_the_page_has_no_figures_of_its_own():
+    """A table of figures outside the blocks would not be regenerated."""
+    prose = documents.BLOCK.sub("", (page.ROOT / documents.PAGE).read_text())
+    assert [text for _, _, text in cells(prose) if re.fullmatch(r"[\d,.]+", text)] == []
 
 
 def test_a_shape_is_judged_at_its_larger_size(sandbox):

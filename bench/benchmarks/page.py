@@ -1,8 +1,8 @@
 """All figures of docs/reference/benchmarks.md and README.md, from one build.
 
 Runs the benchmarks of that page one after another, and then replaces the generated blocks and the
-charts of both documents. Takes about an hour on an idle machine. Needs Java, Maven, micromamba,
-Valgrind and libsqlite3-dev.
+charts of both documents. Takes about 45 minutes on an idle machine. Needs Java, Maven,
+micromamba, Valgrind and libsqlite3-dev.
 
 The reports are saved in target/page, by the hash of the binary. After a failure or an interruption,
 the same command therefore runs only the missing benchmarks, and never mixes different builds.
@@ -30,10 +30,9 @@ from tests.harness.processes import ROOT, output
 
 # The arguments of `bench/run`, by the name of the page's block that shows the report.
 BENCHMARKS = {
-    "large-cluster": "large-cluster --rate=1000 --seconds=660",
+    "large-cluster": "large-cluster --rate=1000 --seconds=345 --compaction-seconds=150",
     "headline": "headline",
     "compare": "compare --seconds=2",
-    "scale": "scale --rounds=1",
     "zones": "zones -- latency-3 latency-5",
     "zookeeper": "zookeeper --rounds=1",
     "tenants": "tenants --rounds=1",
