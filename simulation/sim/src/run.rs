@@ -411,7 +411,12 @@ impl Run {
                 self.probes = healing::send_probes(&mut self.world, &members);
                 self.await_that(Phase::Probing, limit_us, machines);
             }
-            Phase::Probing => self.await_that(Phase::Sending, limit_us, machines),
+            Phase::Probing => {
+                // The members are idle, but the network may still deliver a client's write. The
+                // last change would wait for its execution, which may outlast the request timeout.
+                self.world.end_slow_executions();
+                self.await_that(Phase::Sending, limit_us, machines);
+            }
             Phase::Sending => {
                 let until_us = self.world.network.drained_at_us().unwrap_or(0);
                 self.await_that(Phase::Draining { until_us }, limit_us, machines);

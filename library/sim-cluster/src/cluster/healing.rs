@@ -69,6 +69,12 @@ impl<W: Workload> Cluster<W> {
         machines
     }
 
+    /// Makes all later apply jobs short. Slow executions are not faults, so they continue in a
+    /// healed cluster until this is called.
+    pub fn end_slow_executions(&mut self) {
+        self.plan.mean_apply_us = 0;
+    }
+
     /// If machines relay, leaves the `healed` ones connected through only one of them, so that the
     /// checks of liveness apply to a partial partition. The exceptions are the runs in which that
     /// machine might be removed from the cluster.

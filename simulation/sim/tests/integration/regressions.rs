@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use tenure_replica::{Failure, MemberChange, PeerMessage};
 use tenure_sim::{
-    Activity, FaultPlan, Intervention, Mark, MemberView, Observation, Plan, Report, Response, Run,
-    Verdict, Weights, machine_of,
+    Action, Activity, FaultPlan, Goal, Intervention, Mark, MemberView, Observation, Plan, Report,
+    Response, Run, Verdict, Weights, machine_of,
 };
 
 use crate::search::{finish, search};
@@ -132,6 +132,55 @@ fn a_change_whose_response_waits_for_a_snapshot_may_time_out() {
         report.verdicts.get("change-completes") == Some(&skipped)
             && report.coverage.count(Mark::SnapshotInstalled) > 0
     });
+}
+
+/// The network may deliver a client's write after the members have become idle. Its execution once
+/// took longer than the request timeout of the last membership change, which had to wait for it.
+#[test]
+fn late_writes_do_not_make_the_last_change_time_out() {
+    const WRITES: u64 = 30;
+    let executions = Rc::new(Cell::new(0));
+    search("enough executions that several would be slow", |seed| {
+        let mut plan = plain(seed);
+        plan.clients.count = 0;
+        plan.max_inline_keys = 0;
+        plan.cluster.mean_apply_us = 4 * plan.cluster.replica.request_timeout_us;
+        plan.cluster.network.min_delay_us = 100 * MILLISECOND_US;
+        plan.cluster.network.relay_after_us = None;
+        plan.progress_within_us = 100 * SECOND_US;
+        plan.convergence_within_us = 100 * SECOND_US;
+        let mut run = Run::new(plan);
+        play_until_members_are_idle(&mut run);
+        for write in 0..WRITES {
+            let request = Intervention::Request {
+                machine: write as usize % 3,
+                action: Action::PutTwo { first: 0, second: 1 },
+            };
+            run.intervene(run.now_us() + write * 3 * MILLISECOND_US, request);
+        }
+        let listener = Rc::clone(&executions);
+        run.listen(Box::new(move |_, observation| {
+            let is_execution = matches!(observation, Observation::ApplyBegun { .. });
+            listener.update(|count| count + u64::from(is_execution));
+        }));
+        assert_eq!(finish(run).verdicts["change-completes"], Verdict::Passed);
+        executions.get() >= 100
+    });
+}
+
+/// Plays `run` until all members have served their probes after the faults, and are idle.
+fn play_until_members_are_idle(run: &mut Run) {
+    // The members first converge on a configuration, and then on a state.
+    let convergences = Rc::new(Cell::new(0));
+    let listener = Rc::clone(&convergences);
+    run.listen(Box::new(move |_, observation| {
+        if let Observation::Workload(Activity::Reached { goal: Goal::Convergence }) = observation {
+            listener.update(|count| count + 1);
+        }
+    }));
+    while convergences.get() < 2 {
+        assert!(run.step().unwrap(), "the run has ended");
+    }
 }
 
 /// Plays `run` until a follower has sent a change of its peer URL to a leader that will make it,
