@@ -148,7 +148,7 @@ impl Impairment {
         tracing::info!("fault: {self:?} at {target:?}, with {} as the leader", servers[0].name());
         for (rank, server) in servers.iter().enumerate() {
             match self {
-                Self::Machine(fault) if target.has_member(rank) => fault.impose(&server.machine),
+                Self::Machine(fault) if target.has_member(rank) => fault.impose(server),
                 Self::Machine(_) => {}
                 Self::Link(fault) => {
                     let peers = (0..servers.len()).filter(|&to| to != rank);
@@ -162,9 +162,14 @@ impl Impairment {
 }
 
 impl MachineImpairment {
-    fn impose(self, machine: &Machine) {
+    fn impose(self, server: &Server) {
+        let machine = &server.machine;
         match self {
-            Self::SyncDelay(delay) => machine.set_sync_delay(delay),
+            Self::SyncDelay(delay) => {
+                // A member may exit because of a stalled disk, but not because of a slow one.
+                server.has_disk_fault.update(|has_fault| has_fault || delay == STALL);
+                machine.set_sync_delay(delay);
+            }
             Self::CpuThrottle { pause, period } => machine.set_cpu_throttle(pause, period),
             Self::ApplyDelay(delay) => machine.set_apply_delay(delay),
         }
@@ -203,5 +208,50 @@ pub(crate) fn lift_all(world: &SimulatedWorld, servers: &[Rc<Server>]) {
             world.set_link_delay(&server.machine, &other.machine, Duration::ZERO);
             world.set_packet_loss(&server.machine, &other.machine, 0);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_verdicts::Verdict;
+    use tenure_workload::Rule;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::plan::Plan;
+    use crate::run::{Outcome, simulate};
+
+    /// Starts a cluster of one, calls `impair` with it, and sends SIGTERM during a write.
+    fn terminate_after(impair: fn(&SimulatedWorld, &[Rc<Server>])) -> Outcome {
+        let (outcome, _) = simulate(&Plan::empty(1, 1), None, |cluster| async move {
+            let server = &cluster.servers[0];
+            server.start();
+            sleep(Duration::from_secs(2)).await;
+            server.terminate().await;
+            impair(&cluster.simulation, &cluster.servers[..1]);
+            // The restarted member writes its vote for itself.
+            server.start();
+            sleep(Duration::from_secs(2)).await;
+            server.terminate().await;
+        });
+        outcome
+    }
+
+    #[test]
+    fn a_member_may_exit_with_an_error_if_its_syncs_never_complete() {
+        let outcome = terminate_after(|world, servers| {
+            Impairment::new(Kind::Disk, Severity::Standstill).impose(world, servers, Target::All);
+        });
+        assert_eq!(outcome.violation, None);
+        assert_eq!(outcome.verdicts.get(Rule::MemberRuns.name()), Some(&Verdict::Passed));
+    }
+
+    #[test]
+    fn slow_syncs_do_not_excuse_an_exit() {
+        let outcome = terminate_after(|world, servers| {
+            let slow = MachineImpairment::SyncDelay(Duration::from_secs(30));
+            Impairment::Machine(slow).impose(world, servers, Target::All);
+        });
+        assert_eq!(outcome.verdicts.get(Rule::MemberRuns.name()), Some(&Verdict::Failed));
     }
 }
