@@ -4,11 +4,15 @@
 //! a change to a simulator, the laboratory or the load generator does not change the server.
 
 use std::ffi::OsString;
-use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
+use std::{env, fs, io};
 
 const PROGRAM: &str = "tenure-workbench";
+
+/// The exit code if the workbench cannot be run. With 1, it reports that a seed or a test failed.
+const CANNOT_RUN: u8 = 2;
 
 /// The commands of the workbench, each with its line in `tenure --help`.
 const COMMANDS: [(&str, &str); 3] = [
@@ -25,9 +29,10 @@ pub(crate) fn summaries() -> impl Iterator<Item = clap::Command> {
 /// Returns the commands of the workbench with their options, or only their summaries if it is not
 /// installed. Fails if it is installed, but cannot describe them.
 pub(crate) fn definitions() -> io::Result<Vec<clap::Command>> {
-    let output = match command()?.arg("describe").output() {
+    let output = match command().and_then(|mut command| command.arg("describe").output()) {
+        Ok(output) => output,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(summaries().collect()),
-        output => output?,
+        Err(error) => return Err(io::Error::other(format!("cannot run {PROGRAM}: {error}"))),
     };
     tenure_ctl::description::subcommands(output.stdout)
         .ok_or_else(|| io::Error::other(format!("{PROGRAM} does not describe its commands")))
@@ -51,9 +56,22 @@ pub(crate) fn main(arguments: &[OsString]) -> ExitCode {
          This command needs that executable in the same directory as `tenure`. The packages include \
          it. From source, run `cargo build`, or `cargo install --locked --path workbench`."
     );
-    ExitCode::FAILURE
+    ExitCode::from(CANNOT_RUN)
 }
 
+/// Returns a command that starts the workbench. Fails if the file is missing, or if executing it
+/// would hide that it is not the workbench.
 fn command() -> io::Result<Command> {
-    tenure_launcher::sibling_program(PROGRAM).map(Command::new)
+    let path = tenure_launcher::sibling_program(PROGRAM)?;
+    let file = fs::metadata(&path)?;
+    // The C library runs an empty file as a shell script, which succeeds.
+    if file.len() == 0 {
+        return Err(io::Error::other("the file is empty"));
+    }
+    // This program would execute itself forever.
+    let own = env::current_exe().and_then(fs::metadata);
+    if own.is_ok_and(|own| (own.dev(), own.ino()) == (file.dev(), file.ino())) {
+        return Err(io::Error::other("the file is a link to `tenure` or a copy of it"));
+    }
+    Ok(Command::new(path))
 }

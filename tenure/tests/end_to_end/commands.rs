@@ -152,6 +152,30 @@ fn without_the_workbench_only_its_commands_fail() {
 }
 
 #[test]
+fn a_file_that_is_not_the_workbench_is_reported() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let program = directory.path().join("tenure");
+    let workbench = directory.path().join("tenure-workbench");
+    std::fs::hard_link(env!("CARGO_BIN_EXE_tenure"), &program).expect("a link");
+    let assert_reported = |reason: &str| {
+        for (words, code) in [(["sim", "--rules"], 2), (["completions", "bash"], 1)] {
+            let output =
+                tenure_launcher::command(&program).args(words).output().expect("it starts");
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(said.contains(&format!("cannot run tenure-workbench: {reason}")), "{said}");
+            assert_eq!(output.status.code(), Some(code), "{words:?}");
+        }
+    };
+    std::fs::write(&workbench, "").expect("a file");
+    assert_reported("the file is empty");
+    std::fs::write(&workbench, "not executable").expect("a file");
+    assert_reported("Permission denied");
+    std::fs::remove_file(&workbench).expect("the file");
+    std::os::unix::fs::symlink(&program, &workbench).expect("a link");
+    assert_reported("the file is a link");
+}
+
+#[test]
 fn bench_fails_early_if_the_etcd_binary_is_missing() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();
