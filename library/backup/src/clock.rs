@@ -52,6 +52,16 @@ impl ClockSample {
             .contains(&later.time.0)
     }
 
+    /// Returns the wall-clock time of the sample `later`. If the wall clock was set back since this
+    /// sample, returns the time that it would have shown without that adjustment.
+    pub(crate) fn latest_time_of(&self, later: &ClockSample) -> Timestamp {
+        if self.agrees_with(later) {
+            later.time
+        } else {
+            later.time.max(self.time_of(later.cluster_time))
+        }
+    }
+
     /// Advances both clocks of the sample equally, until the wall clock shows `time`. Returns the
     /// sample unchanged if `time` is not later.
     pub(crate) fn advanced_to(self, time: Timestamp) -> ClockSample {

@@ -84,6 +84,8 @@ pub(crate) struct LogName {
 pub(crate) struct BaseName {
     pub(crate) index: u64,
     pub(crate) lifetime: Lifetime,
+    /// A wall-clock time by which the snapshot's last entry had been written. If the wall clock was
+    /// adjusted after that entry, this is the later of the times by the old and the new clock.
     pub(crate) time: Timestamp,
     /// The state machine's cursor in the snapshot: its own position in its history of changes, such
     /// as a revision.

@@ -14,7 +14,7 @@ use tenure_runtime::{BackupError, StateMachine};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::context::RETRY_DELAY;
-use super::writer::Writer;
+use super::writer::{Tail, Writer};
 use crate::bucket::within;
 use crate::catalog::{Branch, HashCache};
 use crate::error::ObjectError;
@@ -105,10 +105,10 @@ impl<M: StateMachine> Writer<'_, M> {
         }
     }
 
-    /// Waits until the newest uploaded log object satisfies `is_wanted`, and returns its name.
-    async fn await_tail(&self, is_wanted: impl Fn(&LogName) -> bool) -> LogName {
+    /// Waits until the newest uploaded log object satisfies `is_wanted`, and returns that object.
+    async fn await_tail(&self, is_wanted: impl Fn(&LogName) -> bool) -> Tail {
         loop {
-            if let Some(tail) = self.progress().tail.filter(&is_wanted) {
+            if let Some(tail) = self.progress().tail.filter(|tail| is_wanted(&tail.name)) {
                 return tail;
             }
             sleep(RETRY_DELAY / 20).await;
@@ -122,7 +122,7 @@ impl<M: StateMachine> Writer<'_, M> {
     /// newest upload. Updates `survey` and the metrics.
     async fn survey(&self, survey: &mut Survey) -> io::Result<()> {
         let context = self.context;
-        let tail = self.await_tail(|_| true).await;
+        let tail = self.await_tail(|_| true).await.name;
         let listed = context.backup.list(Some(self.directory)).await?;
         let own =
             Listing::group(listed).into_iter().find(|listing| listing.directory == self.directory);
@@ -261,7 +261,10 @@ impl<M: StateMachine> Writer<'_, M> {
         };
         let position = position.ok_or(BackupError::Unreadable)?;
         assert_eq!(position.index, snapshot.last_included.index, "the position is the snapshot's");
-        let time = self.context.mark().await.clock.time;
+        // Once the objects before it have expired, only this time says since when the state has
+        // existed. It must not be earlier than by the clock that has dated the entries.
+        let mark = self.context.mark().await;
+        let time = self.await_tail(|_| true).await.clock.latest_time_of(&mark.clock);
         let mut base = BaseName {
             index: position.index.0,
             lifetime: self.lifetime(),
@@ -309,7 +312,7 @@ impl<M: StateMachine> Writer<'_, M> {
     }
 
     async fn delete_expired(&self, survey: &mut Survey) {
-        let now = self.await_tail(|_| true).await.lifetime;
+        let now = self.await_tail(|_| true).await.name.lifetime;
         let expired = survey.listing.expired(now, survey.abandoned);
         let end = survey.listing.end().map(|(index, _)| index);
         let newest_base = survey.listing.bases().map(BaseName::id).max();

@@ -51,7 +51,7 @@ impl<M: StateMachine> Writer<'_, M> {
                 continue;
             };
             tail = next;
-            self.progress().tail = Some(tail.name);
+            self.progress().tail = Some(tail);
             self.report().await;
             if tail.name.last == mark.index() {
                 return tail;

@@ -326,6 +326,33 @@ async fn a_time_that_the_clock_of_an_idle_leader_has_skipped_is_ambiguous() {
     assert_eq!(count_at(&backup, Target::Time(after_correction)).await, 100);
 }
 
+/// Retention deletes all objects that were dated before the clock was set back. The correction
+/// leaves no trace either, because the next write agrees with the clock of the previous one.
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_was_behind_in_an_idle_cluster_does_not_make_expired_times_restorable() {
+    let cluster = Cluster::new(1, 1);
+    let backup = ContinuousBackup::new(Arc::new(Memory::default()), Encryption::none());
+    let settings = Settings { retention: SETTLED, ..Settings::default() };
+    let member = start_with(&cluster, 0, &backup, settings).await;
+    let now = || Timestamp::from_unix(member.host().unix_time());
+    count_to_fifty(&member).await;
+    let between_writes = now();
+    sleep(Duration::from_secs(1)).await;
+    count_to_fifty(&member).await;
+    cluster.machine(0).set_clock_behind(Duration::from_hours(1));
+    sleep(10 * SETTLED).await;
+    cluster.machine(0).set_clock_ahead(Duration::ZERO);
+    let before_last_write = now();
+    sleep(Duration::from_millis(10)).await;
+    member.propose(1).await.unwrap();
+    sleep(2 * settings.interval).await;
+
+    let catalog = backup.catalog().await.unwrap();
+    let plan = backup.plan(&catalog, None, Target::Time(between_writes)).await;
+    assert!(matches!(plan, Err(ContinuousBackupError::NotCovered { .. })), "{plan:?}");
+    assert_eq!(count_at(&backup, Target::Time(before_last_write)).await, 100);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_time_is_found_in_a_gap_that_overlapping_uploads_have_filled() {
     let (member, bucket, backup) = single_member().await;

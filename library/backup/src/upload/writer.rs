@@ -53,7 +53,7 @@ pub(super) struct Progress {
     /// The progress report that is sent to the members next.
     pub(super) archived: BackupProgress,
     /// The newest log object that was uploaded and verified.
-    pub(super) tail: Option<LogName>,
+    pub(super) tail: Option<Tail>,
     /// The log index at which this member last started the backed-up log afresh, because it had no
     /// earlier upload to continue; 0 if it never has.
     pub(super) gap_end: u64,
@@ -105,7 +105,7 @@ impl<'a, M: StateMachine> Writer<'a, M> {
     pub(super) async fn report(&self) {
         let archived = {
             let mut progress = self.progress();
-            if let Some(tail) = progress.tail {
+            if let Some(Tail { name: tail, .. }) = progress.tail {
                 progress.archived.index = Index(tail.last);
                 progress.archived.object = Name(self.directory, Object::Log(tail)).to_string();
                 if progress.connected_base().is_some() {
