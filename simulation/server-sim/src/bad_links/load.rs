@@ -18,6 +18,9 @@ pub(super) const TTL: Duration = Duration::from_secs(5);
 const ABANDONED_TTL: Duration = Duration::from_secs(12);
 /// The longest time by which a leader delays its timers.
 const MAX_TIMER_GRACE: Duration = Duration::from_secs(30);
+/// The time in which a client notices an expiry that is due: one interval of its polling, the
+/// commit of the expiry, and an election, during which the cluster's clock stops.
+const EXPIRY_NOTICE_TIME: Duration = Duration::from_secs(3);
 /// The time for which the outcomes of requests are counted.
 const MEASURED_TIME: Duration = Duration::from_secs(16);
 
@@ -63,7 +66,8 @@ impl Load {
                 let _ = clients[member].put_padding(bytes as usize).await;
             }
         };
-        let expiry = timeout(ABANDONED_TTL + MAX_TIMER_GRACE, await_expiry(&observer, abandoned));
+        let expiry_limit = ABANDONED_TTL + MAX_TIMER_GRACE + EXPIRY_NOTICE_TIME;
+        let expiry = timeout(expiry_limit, await_expiry(&observer, abandoned));
         let ((), (), expiry, outcomes) =
             tokio::join!(fault, large_put, expiry, self.request(&clients));
         let renewals = leases.join_all().await;
