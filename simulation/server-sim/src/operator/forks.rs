@@ -1,6 +1,5 @@
 //! Rollbacks that give one history two logs, because no member that could detect them is reachable.
 
-use std::future::pending;
 use std::rc::Rc;
 use std::slice::from_ref;
 
@@ -9,12 +8,10 @@ use tenure_workload::{Environment, RETRY_DELAY, Rule};
 use tokio::time::{Instant, sleep};
 
 use super::recovery::{BOOTSTRAP_TIME, RecoveryOperator};
+use super::withheld_snapshot::run_unless_withheld;
 use super::{OBSERVATION_TIME, await_rejection, declaration, partition, remove, start, stop};
-use crate::clients::scrape;
 use crate::cluster::LIVENESS_BOUND;
-use crate::coverage::Event;
 use crate::faults;
-use crate::plan::Feature;
 use crate::server::Server;
 
 /// The parts that the servers play in a fork.
@@ -67,14 +64,7 @@ impl RecoveryOperator {
             server.replace_data(Some(copy));
         }
         start(cluster, &majority).await;
-        let serves = tokio::select! {
-                    biased;
-                    () = self.grow_log("second") => true,
-                    () = self.await_stall_by_damage(&majority) => {
-         cluster.report.skip(Rule::ServiceResumes, "damaged values withhold a snapshot");
-         false
-        }
-                };
+        let serves = run_unless_withheld(cluster, &majority, self.grow_log("second")).await;
         if serves && cluster.percent(50) {
             self.kept.write_marker().await;
         }
@@ -105,41 +95,6 @@ impl RecoveryOperator {
         for _ in 0..if self.cluster.percent(40) { 150 } else { 1 } {
             self.write_history(name).await;
         }
-    }
-
-    /// Returns, shortly before liveness is due, if values were damaged and a member of `majority`
-    /// lacks entries that its leader has compacted.
-    ///
-    /// A leader sends no snapshot while an unreachable voter may have a value that it lacks. So a
-    /// majority that needs a snapshot cannot commit until the partition ends.
-    async fn await_stall_by_damage(&self, majority: &[Rc<Server>]) {
-        if self.cluster.has_occurred(Event::Feature(Feature::DamagedValues)) {
-            sleep(LIVENESS_BOUND * 3 / 4).await;
-            if self.awaits_snapshot(majority).await == Some(true) {
-                return;
-            }
-        }
-        pending::<()>().await;
-    }
-
-    /// Whether `servers` agree on a leader, and one of them is too far behind for its log.
-    async fn awaits_snapshot(&self, servers: &[Rc<Server>]) -> Option<bool> {
-        let mut applied = Vec::new();
-        let mut of_leader = None;
-        for server in servers {
-            // Unlike a status request, this needs no token, and so no quorum.
-            let samples = scrape(&self.cluster, server.index).await?;
-            let metric = |name: &str| samples.get(name).map(|&value| value as u64);
-            let index = metric("etcd_server_proposals_applied_total")?;
-            if metric("etcd_server_has_leader")? == 0 {
-                return Some(false);
-            }
-            if metric("etcd_server_is_leader")? == 1 {
-                of_leader = Some(index.saturating_sub(server.catch_up_entries()));
-            }
-            applied.push(index);
-        }
-        Some(applied.into_iter().min()? < of_leader?)
     }
 
     /// Checks that `intact` serves no linearizable read from its own log under a leader that has

@@ -9,6 +9,7 @@ use tenure_workload::Environment;
 use tokio::time::sleep;
 
 use super::copies::run_copy;
+use super::withheld_snapshot::run_unless_withheld;
 use super::{
     add_all, await_new_members, await_rejection, force, let_members_meet, partition, replace,
     start, stop, wipe,
@@ -46,7 +47,11 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
         }
     }
     let [holder, wiped, third] = [0, 1, 2].map(|at| from_ref(&servers[at]));
-    let_members_meet(cluster).await;
+    if !run_unless_withheld(cluster, &servers[..2], let_members_meet(cluster)).await {
+        // Follow the advice: "Start any member that is down."
+        start(cluster, third).await;
+        return cluster.settle().await;
+    }
     stop(holder).await;
     wipe(wiped).await;
     // With a late founder the wiped member must start as a joiner, since two empty founders would

@@ -16,6 +16,7 @@ mod learner;
 mod mistakes;
 mod read_replica;
 mod recovery;
+mod withheld_snapshot;
 
 use std::rc::Rc;
 use std::time::Duration;
