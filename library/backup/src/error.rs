@@ -24,9 +24,6 @@ pub enum ObjectError {
     /// The object was written by a newer release, in an unsupported format.
     #[error("it has a newer format")]
     NewerFormat,
-    /// The object was written by a build from before the first release.
-    #[error("it was written by a development build, and only that build can restore it")]
-    DevelopmentFormat,
     /// The object is encrypted with a key that was not provided. The field is that key's id.
     #[error("it is encrypted with a key that was not given (id {0:016x})")]
     WrongKey(u64),

@@ -26,7 +26,7 @@ use tenure_replica::identity::{Hello, History, Witness};
 
 /// The range of protocol versions that this release supports. A release that adds a version still
 /// supports the newest version of the previous release, so that the members of a cluster can be
-/// upgraded one at a time. The numbers below 5 belong to development builds, which are refused.
+/// upgraded one at a time.
 pub const VERSIONS: Versions = Versions { oldest: 5, newest: 5 };
 
 /// The maximum size of a frame, in bytes. The configured maximum size of a command must leave room

@@ -53,10 +53,7 @@ async fn verify_branch(
                 Ok(recovered) => read_values(&recovered),
                 Err(
                     error @ (ContinuousBackupError::Object {
-                        why:
-                            ObjectError::Bucket(_)
-                            | ObjectError::NewerFormat
-                            | ObjectError::DevelopmentFormat,
+                        why: ObjectError::Bucket(_) | ObjectError::NewerFormat,
                         ..
                     }
                     | ContinuousBackupError::Start(StartError::File { .. })),

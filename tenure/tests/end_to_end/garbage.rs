@@ -162,7 +162,6 @@ async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
     let with = |hello| Handshake { hello, ..good.clone() };
     for (handshake, expected) in [
         (speaking(98, 99), "no common peer protocol version (98 to 99"),
-        (speaking(2, 4), "not from a development build"),
         // A later release with an overlapping range passes the version check, and fails the next
         // one.
         (speaking(tenure_peer::VERSIONS.newest, 99), "another data directory"),

@@ -3,7 +3,6 @@
 //! The next release is this same binary: in test builds, `TENURE_TEST_NEXT_RELEASE` adds an
 //! artificial peer protocol version and feature level. `tests/upgrade` upgrades under load.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -63,74 +62,9 @@ fn unpack(recording: &Path) -> TempDir {
     directory
 }
 
-fn development_build() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/development.tar.gz")
-}
-
-/// Returns all paths below `directory`, with the content of those that are files.
-fn contents(directory: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
-    let mut all = BTreeMap::new();
-    for entry in fs::read_dir(directory).expect("a directory") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() {
-            all.extend(contents(&path));
-        }
-        let content = path.is_file().then(|| fs::read(&path).expect("a file"));
-        all.insert(path, content);
-    }
-    all
-}
-
-/// Runs each command line, and asserts that it blames a development build, and changes nothing in
-/// `directory`.
-async fn assert_refused(directory: &Path, lines: &[String]) {
-    let before = contents(directory);
-    for line in lines {
-        let error = run(&line.split(' ').collect::<Vec<_>>()).await.expect_err(line);
-        assert!(error.contains("development build"), "{line}: {error}");
-        let after = contents(directory);
-        let changed = before.keys().chain(after.keys()).find(|&it| before.get(it) != after.get(it));
-        assert_eq!(changed, None, "{line}");
-    }
-}
-
-#[tokio::test]
-async fn the_data_directory_of_a_development_build_is_refused_and_unchanged() {
-    let files = unpack(&development_build());
-    let data_dir = files.path().join("n1");
-    fs::create_dir(data_dir.join("staging")).expect("a directory");
-    for leftover in ["member/identity.new", "member/snap/incoming.segment", "staging/file"] {
-        fs::write(data_dir.join(leftover), "unfinished").expect("a write");
-    }
-    let root = files.path().display();
-    let port = free_ports(3);
-    let client_url = format!("https://127.0.0.1:{port}");
-    let peer_url = format!("http://127.0.0.1:{}", port + 1);
-    let serve = format!(
-        "serve --name=n1 --data-dir={root}/n1 --auto-tls --listen-client-urls={client_url} \
-         --advertise-client-urls={client_url} --listen-peer-urls={peer_url} \
-         --initial-advertise-peer-urls={peer_url}"
-    );
-    let lines = [
-        format!("{serve} --force-new-cluster"),
-        format!("{serve} --declared-cluster=file:{root}/none --declared-cluster-port={}", port + 2),
-        serve,
-        format!("salvage {root}/n1 --output={root}/salvaged.db"),
-    ];
-    assert_refused(files.path(), &lines).await;
-}
-
-#[tokio::test]
-async fn the_backup_of_a_development_build_is_refused_and_unchanged() {
-    let files = unpack(&development_build());
-    let root = files.path().display();
-    let backup = format!("--backup-url=file://{root}/bucket --backup-key-file={root}/key");
-    let lines = [
-        format!("backup verify {backup} --record"),
-        format!("backup restore {backup} --to=latest --data-dir={root}/restored"),
-        format!("backup restore {backup} --to=25 --output={root}/restored.db"),
-    ];
-    assert_refused(files.path(), &lines).await;
+/// Returns the paths of the files in `directory`.
+fn files_in(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path())
 }
 
 /// Starts a member on `data_dir`, and asserts that it has the state that `tests/upgrade/freeze.py`
@@ -182,9 +116,7 @@ async fn the_data_directory_and_the_backup_of_every_release_can_be_opened() {
         .env("TENURE", env!("CARGO_BIN_EXE_tenure"))
         .status();
     assert!(recorded.expect("there is bash").success());
-    let recordings = contents(&root.join("tests/releases")).into_keys();
-    let releases = recordings.filter(|path| *path != development_build());
-    for release in releases.chain(contents(fresh.path()).into_keys()) {
+    for release in files_in(&root.join("tests/releases")).chain(files_in(fresh.path())) {
         let directory = unpack(&release);
         let path = |name| directory.path().join(name).to_str().expect("text").to_owned();
         assert_recorded_state(directory.path(), &path("n1")).await;

@@ -25,8 +25,6 @@ use self::key::Key;
 use crate::error::ObjectError;
 use crate::point::SettingError;
 
-/// The magic of the builds before the first release. No single damaged byte turns `MAGIC` into it.
-const DEVELOPMENT_MAGIC: &[u8; 8] = b"TENUREAR";
 const MAGIC: &[u8; 8] = b"TENURECB";
 const VERSION: u8 = 1;
 pub(crate) const SALT_BYTES: usize = 32;
@@ -105,9 +103,6 @@ impl Encryption {
     /// Verifies and decrypts an object. Returns its content and the id of the key that encrypted it
     /// (0 if it is not encrypted).
     pub(crate) fn open(&self, name: &str, object: Bytes) -> Result<(Bytes, u64), ObjectError> {
-        if object.starts_with(DEVELOPMENT_MAGIC) {
-            return Err(ObjectError::DevelopmentFormat);
-        }
         let header: [u8; HEADER_BYTES] = *object.first_chunk().ok_or(ObjectError::Damaged)?;
         let (fields, crc) = header.split_last_chunk().ok_or(ObjectError::Damaged)?;
         if crc32c::crc32c(fields).to_le_bytes() != *crc {

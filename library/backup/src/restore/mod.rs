@@ -131,7 +131,7 @@ impl Plan {
             ObjectError::Bucket(_)
                 | ObjectError::WrongKey(_)
                 | ObjectError::NotEncrypted
-                | ObjectError::DevelopmentFormat
+                | ObjectError::NewerFormat
         );
         let after = self.range.bases().find(|base| is_local && base.point.index >= index);
         let name = Name(self.range.directory, object).to_string();

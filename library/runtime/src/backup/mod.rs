@@ -304,7 +304,7 @@ impl Frames {
         let mut prefix = [0; PREFIX.len()];
         input.read_exact(&mut prefix).await.map_err(explain)?;
         if prefix != *PREFIX {
-            return Err(invalid("it is not a backup, or is from a newer or a development build"));
+            return Err(invalid("it is not a backup, or has an unknown format version"));
         }
         let mut header = self.read(input).await?;
         header

@@ -195,7 +195,7 @@ fn check_versions(theirs: Versions, own: Versions) -> Result<(), String> {
     let why = || {
         format!(
             "no common peer protocol version ({theirs}, and {own}): upgrade one minor release \
-             at a time, and not from a development build"
+             at a time"
         )
     };
     own.common(theirs).map(drop).ok_or_else(why)

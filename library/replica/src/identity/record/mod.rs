@@ -85,9 +85,9 @@ pub struct BootstrapFlags {
 pub enum IdentityError {
     /// The identity file has a format version that this program does not support.
     #[error(
-        "{path} has format version {found}; this program knows version {}: {}",
-        FORMAT.version,
-        version_advice(*.found)
+        "{path} has format version {found}; this program knows version {}: use the version that \
+         wrote it",
+        FORMAT.version
     )]
     Version {
         /// The path of the identity file.
@@ -121,14 +121,6 @@ pub enum IdentityError {
         /// The underlying I/O error.
         r#source: io::Error,
     },
-}
-
-fn version_advice(found: u32) -> &'static str {
-    if found > FORMAT.version {
-        return "use the version that wrote it";
-    }
-    "the data directory belongs to a development build, and is left unchanged. Export its data \
-     with that build"
 }
 
 impl MemberRecord {
