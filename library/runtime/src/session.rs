@@ -217,12 +217,12 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     ///
-    /// Fails if the member stops, or the cluster's feature level has no [limits](crate::Sessions).
+    /// Fails if the member stops, or the cluster's feature level has no [sessions](crate::Sessions).
     pub async fn close_session(&self, session: SessionId) -> Result<(), SessionError> {
         if session.group != self.group_checksum() {
             return Err(SessionError::OtherGroup);
         }
-        // The proposal needs the cluster's limits, which a member learns only after its start.
+        // The proposal needs the cluster's level, which a member learns only after its start.
         let level = || async {
             let level = self.read_replica(tenure_replica::Replica::feature_level).await?;
             if level > 0 { Ok(()) } else { Err(Failure::NotCaughtUp) }

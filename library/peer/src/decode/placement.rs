@@ -55,9 +55,9 @@ pub(crate) fn parse_latency_reply(reply: pb::LatencyReply) -> Result<PeerMessage
         return Err(DecodeError::Missing("a round trip"));
     }
     let carries_load = match reply.bandwidth_test() {
-        BandwidthTest::Unsupported | BandwidthTest::Passed => Some(true),
+        BandwidthTest::Passed => Some(true),
         BandwidthTest::Failed => Some(false),
-        BandwidthTest::Open => None,
+        BandwidthTest::Unspecified | BandwidthTest::Open => None,
     };
     let pairs = reply.peers.into_iter().zip(reply.round_trips_us);
     let round_trips = pairs.map(|(peer, us)| node_id(peer).map(|peer| (peer, us)));

@@ -444,7 +444,7 @@ pub struct HeartbeatReply {
     #[prost(uint64, tag = "1")]
     pub round: u64,
     /// The follower's last durable index, while it knows of announced entries that it has not
-    /// committed. Since 0.2.0.
+    /// committed.
     #[prost(uint64, optional, tag = "2")]
     pub durable_index: ::core::option::Option<u64>,
 }
@@ -567,8 +567,7 @@ pub struct Forward {
     pub oldest_attempt: u64,
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub commands: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// Whether the sender asks for a ForwardApplied for each command. Version 0.1.0 neither sets this
-    /// field nor reads it, and so never receives that frame.
+    /// Whether the sender asks for a ForwardApplied for each command.
     #[prost(bool, tag = "5")]
     pub is_urgent: bool,
 }
@@ -594,7 +593,7 @@ pub struct ForwardRefused {
     pub attempts: ::prost::alloc::vec::Vec<u64>,
     #[prost(enumeration = "forward_refused::Reason", tag = "4")]
     pub reason: i32,
-    /// Refines OVERLOADED, because version 0.1 rejects an unknown reason.
+    /// Refines OVERLOADED: the command exceeds the size limit of the leader.
     #[prost(bool, tag = "5")]
     pub is_too_large: bool,
 }
@@ -1033,7 +1032,7 @@ pub struct LatencyProbe {
     /// The longest recent wait of a command, which delays the sender's timers.
     #[prost(uint64, tag = "4")]
     pub longest_wait_us: u64,
-    /// The sender's applied index. Version 0.1.0 sends its commit index.
+    /// The sender's applied index.
     #[prost(uint64, tag = "5")]
     pub applied_index: u64,
     /// The size of the bandwidth test that a leader asks for, or 0.
@@ -1147,7 +1146,7 @@ pub struct LatencyReply {
     pub write_us: ::core::option::Option<u32>,
     #[prost(enumeration = "latency_reply::BandwidthTest", tag = "11")]
     pub bandwidth_test: i32,
-    /// The upper quartile of the samples whose median is `scheduling_us`; 0 from version 0.1.0.
+    /// The upper quartile of the samples whose median is `scheduling_us`.
     #[prost(uint32, tag = "12")]
     pub high_scheduling_us: u32,
 }
@@ -1166,8 +1165,7 @@ pub mod latency_reply {
     )]
     #[repr(i32)]
     pub enum BandwidthTest {
-        /// The responder has version 0.1.0, and is assumed to pass.
-        Unsupported = 0,
+        Unspecified = 0,
         Open = 1,
         Passed = 2,
         Failed = 3,
@@ -1179,7 +1177,7 @@ pub mod latency_reply {
         /// (if the ProtoBuf definition does not change) and safe for programmatic use.
         pub fn as_str_name(&self) -> &'static str {
             match self {
-                Self::Unsupported => "UNSUPPORTED",
+                Self::Unspecified => "UNSPECIFIED",
                 Self::Open => "OPEN",
                 Self::Passed => "PASSED",
                 Self::Failed => "FAILED",
@@ -1188,7 +1186,7 @@ pub mod latency_reply {
         /// Creates an enum from field names used in the ProtoBuf definition.
         pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
             match value {
-                "UNSUPPORTED" => Some(Self::Unsupported),
+                "UNSPECIFIED" => Some(Self::Unspecified),
                 "OPEN" => Some(Self::Open),
                 "PASSED" => Some(Self::Passed),
                 "FAILED" => Some(Self::Failed),

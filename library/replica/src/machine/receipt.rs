@@ -7,7 +7,7 @@
 //! details = term:8 time:8 feature_level:1 release:1 [state_hash:8]
 //! ```
 //!
-//! The details are stored as the output of index 0, which version 0.1 reads and ignores.
+//! The details are stored as the output of index 0, which no entry has.
 
 use bytes::{Buf, BufMut, Bytes};
 use tenure_raft::{ClusterTime, Entry, Index, Term};

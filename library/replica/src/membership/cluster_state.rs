@@ -105,7 +105,7 @@ pub(crate) enum ClusterCommand {
     /// A placeholder for an entry of a migrated cluster's log that only etcd can execute. A member
     /// needs a snapshot to get past it.
     Unknown,
-    /// Closes a client session. Version 0.1 cannot execute it.
+    /// Closes a client session.
     CloseSession(SessionId),
 }
 

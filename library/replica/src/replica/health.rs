@@ -347,7 +347,7 @@ impl Health {
 }
 
 /// Returns the id of the probes of a bandwidth test. The inverted incarnation tells their replies
-/// from those to ordinary probes, also if a member of version 0.1.0 replies.
+/// from those to ordinary probes, because a reply repeats only the id.
 fn test_id(shared: &Shared, began: Time) -> ProbeId {
     ProbeId { incarnation: !shared.identity.incarnation, sent_at: began }
 }

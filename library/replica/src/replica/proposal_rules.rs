@@ -7,6 +7,8 @@ use crate::FeatureLevel;
 use crate::membership::cluster_state::ClusterState;
 use crate::proposal::command;
 
+const NO_SESSIONS: &str = "sessions are new";
+
 /// The facts that decide whether and how a state machine command may be proposed now, such as the
 /// feature level and the disk space. The replica computes them for each call that may propose one.
 #[derive(Clone, Copy, Debug)]
@@ -39,17 +41,14 @@ impl ProposalRules {
             .map_err(|error| error.to_string())?;
         let ClusterState { level, schema, .. } = cluster;
         if command::command_bytes(&command).is_none() {
-            // The write closes a session. Once there are limits, no member runs version 0.1.
-            return schema
-                .session_limits
-                .map(|_| command)
-                .ok_or_else(|| "closing is new".to_owned());
+            // The write closes a session.
+            return if schema.has_sessions { Ok(command) } else { Err(NO_SESSIONS.to_owned()) };
         }
         if *level == 0 || *level >= shared.machine_type.feature_level {
             return Ok(command);
         }
         if conditions.session.is_some() && !schema.has_sessions {
-            return Err("sessions are new".to_owned());
+            return Err(NO_SESSIONS.to_owned());
         }
         let older = schema.command.with_changed_formats_opaque(&shared.command_shape);
         command::restrict(shared.machine_type, command, &older).map_err(|error| error.to_string())

@@ -1,9 +1,9 @@
 //! Runs members as real processes, and kills them with SIGKILL.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use replicated_sqlite::bank::Bank;
 use serde_json::{Value, json};
@@ -169,64 +169,32 @@ fn bad_requests_get_errors() {
     }
 }
 
-/// Sends a request to the prompt of the example of version 0.1, and returns its first line.
-fn ask(process: &mut Process, request: &str) -> String {
-    writeln!(process.child.stdin.as_mut().unwrap(), "{request}").unwrap();
-    let lines = BufReader::new(process.child.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
-    let mut response = Vec::new();
-    for line in lines {
-        let is_last = line == "ok" || line.starts_with("error");
-        response.push(line);
-        if is_last {
-            break;
-        }
-    }
-    response.into_iter().next().expect("the member is running")
-}
-
 #[test]
-#[ignore = "needs the example of version 0.1 in OLD_EXAMPLE: see the stage `embedding`"]
-fn a_cluster_of_version_0_1_is_upgraded_one_member_at_a_time() {
+#[ignore = "needs the example of the last release in OLD_EXAMPLE: see the stage `embedding`"]
+fn a_cluster_of_the_last_release_is_upgraded_one_member_at_a_time() {
     let path = std::env::var("OLD_EXAMPLE").unwrap();
     let directory = tempdir().unwrap();
-    let start_old = |number| {
-        let mut command = other_program(&path, directory.path(), "start", number, 3);
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        Process { child, address: String::new() }
-    };
+    let start_old =
+        |number| Process::serve(other_program(&path, directory.path(), "start", number, 3));
+    let start_new = |number| start(directory.path(), number);
+    let mut members = Vec::from([0, 1, 2].map(start_old));
+    members[0].execute("open", &json!({ "Open": { "id": 2, "name": "bob", "balance": 0 } }));
+
+    // Two members are upgraded, one of them is rolled back, and then the upgrade is completed.
     let mut balance = 0;
-    let mut deposit_at = |member: &mut Process, count| {
-        for _ in 0..count {
+    for (number, is_upgrade) in [(0, true), (1, true), (1, false), (2, true), (1, true)] {
+        drop(members.remove(number));
+        // The stopped member misses enough to need a snapshot.
+        for _ in 0..100 {
             balance += 1;
-            assert_eq!(ask(member, "deposit 2 1"), balance.to_string());
+            assert_eq!(members[0].execute(&balance.to_string(), &deposit()), balance);
         }
-        balance
-    };
-    let [mut a, b, mut c] = [0, 1, 2].map(start_old);
-    assert_eq!(ask(&mut a, "open 2 bob 0"), "0");
-    deposit_at(&mut a, 30);
-
-    // Each member misses enough to need a snapshot, the last one from the new release.
-    drop(a);
-    let sum = deposit_at(&mut c, 100);
-    let a = start(directory.path(), 0);
-    assert_eq!(a.balances(), [sum]);
-    assert_eq!(a.call("POST /commands", "Idempotency-Key: 1", &deposit().to_string()).0, 422);
-    drop(b);
-    let sum = deposit_at(&mut c, 100);
-    let b = start(directory.path(), 1);
-    assert_eq!(b.balances(), [sum]);
-    drop(c);
-    for priority in 0..100 {
-        a.admin("GET /admin/health", "");
-        a.admin("PATCH /admin/members/a", &format!(r#"{{"election_priority": {priority}}}"#));
+        members.insert(number, if is_upgrade { start_new(number) } else { start_old(number) });
+        assert_eq!(members[number].execute("1", &deposit()), 1, "the key is remembered");
+        assert_eq!(members[number].balances(), [balance]);
     }
-    let sum = deposit_at(&mut start_old(2), 30);
-
-    let c = start(directory.path(), 2);
-    wait_until(|| {
-        [&a, &b, &c].iter().all(|it| it.admin("GET /admin/status", "")["feature_level"] == 2)
-    });
-    assert_eq!([&a, &b, &c].map(|member| member.execute("1", &hold(1))), [sum - 1; 3]);
-    wait_until(|| c.balances() == [sum]);
+    for member in &members {
+        assert_eq!(member.execute("hold", &hold(1)), balance - 1);
+    }
+    wait_until(|| members[2].balances() == [balance]);
 }
