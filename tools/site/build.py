@@ -23,8 +23,6 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 SITE = ROOT / (os.environ.get("CARGO_TARGET_DIR") or "target") / "site"
 INDEX = Path("docs/README.md")
-# The decision records have their own index, so the main one does not list them.
-DECISIONS = Path("docs/internals/adr/README.md")
 IMAGES = {".png", ".svg"}
 SOURCE_PAGE = """\
 <!doctype html>
@@ -74,23 +72,14 @@ def table_of_contents():
     """Returns the text of mdBook's SUMMARY.md, and the documents that it lists."""
     listed = [Path("README.md"), INDEX]
     lines = ["[Tenure](README.md)", "", f"[All documentation]({INDEX})", ""]
-
-    def add(indent, title, document):
-        listed.append(document)
-        lines.append(f"{indent}- [{title}]({document})")
-
     for line in (ROOT / INDEX).read_text().splitlines():
         if line.startswith("## "):
             lines += ["", line[1:], ""]
         elif entry := re.match(r"( *)- \[(.+?)\]\((.+?)\)", line):
             indent, title, link = entry.groups()
             document = normalized(INDEX.parent / link)
-            add(indent, title, document)
-            if document == DECISIONS:
-                for record in sorted(it for it in documents() if it.parent == DECISIONS.parent):
-                    if record != DECISIONS:
-                        heading = (ROOT / record).read_text().partition("\n")[0]
-                        add(indent + "  ", heading.removeprefix("# "), record)
+            listed.append(document)
+            lines.append(f"{indent}- [{title}]({document})")
     return "\n".join(lines) + "\n", set(listed)
 
 
