@@ -13,7 +13,6 @@ mod fault;
 mod hunt;
 mod place;
 mod rules;
-mod table;
 mod tree;
 
 use std::path::{Path, PathBuf};
@@ -29,7 +28,7 @@ const MAX_PREEMPTIONS: u64 = 200;
 
 const USAGE: &str =
     "tests/planted/run [--only NAME…] [--tenth K] [--max-seeds N] [--from N] [--head] \
-    [--write] [--list]
+    [--list]
     [--build] [--unproven] [--exhaustive] [--servers] [--copy] [--real-server]
 
   --only NAME…   search only for these faults
@@ -37,7 +36,6 @@ const USAGE: &str =
   --max-seeds N  maximum seeds for each fault (default 10000)
   --from N       first seed (default 1)
   --head         plant the faults in the last commit instead of the working tree
-  --write        update the tables of faults in docs/internals, and exit
   --list         list the faults, and exit
   --build        build both simulators with the faults, check that each rule has one, and exit
   --exhaustive   search for the faults of the Raft core with the model checker
@@ -55,7 +53,6 @@ struct Arguments {
     max_seeds: u64,
     from: u64,
     source: Source,
-    write: bool,
     list: bool,
     build: bool,
     unproven: bool,
@@ -83,7 +80,6 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         max_seeds: 10_000,
         from: 1,
         source: Source::WorkingTree,
-        write: false,
         list: false,
         build: false,
         unproven: false,
@@ -100,7 +96,6 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--servers" => arguments.simulator = Simulator::Servers,
             "--from" => arguments.from = number()?,
             "--head" => arguments.source = Source::Head,
-            "--write" => arguments.write = true,
             "--list" => arguments.list = true,
             "--build" => arguments.build = true,
             "--unproven" => arguments.unproven = true,
@@ -121,13 +116,6 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
 fn run(arguments: &Arguments) -> Result<bool, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let root = root.canonicalize().map_err(|error| format!("{}: {error}", root.display()))?;
-    if arguments.write {
-        for simulator in Simulator::ALL {
-            let faults = fault::read_all(&root.join(simulator.faults()))?;
-            table::write(&root.join(simulator.page()), &table::markdown(&faults))?;
-        }
-        return Ok(true);
-    }
     if arguments.copy || arguments.real_server {
         let target_dir = target_dir(&root);
         let mut path =

@@ -132,14 +132,6 @@ impl Simulator {
         needs.chain(fault.rule.iter().flat_map(|rule| ["--only-rule", rule])).collect()
     }
 
-    /// The page that lists this simulator's faults, relative to the root of the repository.
-    pub fn page(self) -> &'static str {
-        match self {
-            Simulator::Core => "docs/internals/planted-faults.md",
-            Simulator::Servers => "docs/internals/server-simulation.md",
-        }
-    }
-
     /// The directory of this simulator's faults, relative to the root of the repository.
     pub fn faults(self) -> &'static str {
         match self {
