@@ -126,12 +126,13 @@ def test_sample_configuration_of_etcd(sandbox, system, module):
     assert server.outcome_with_file(text) == "starts"
 
 
-def test_every_flag_of_etcd_is_documented():
-    """docs/reference/flags.md has a row for each flag in etcd's help."""
+def test_every_flag_of_etcd_is_known():
+    """The table of Tenure's parser has each flag in etcd's help."""
     usage = run(programs.etcd(), "--help")
     flags = set(re.findall(r"(?m)^\s+(--[a-z0-9-]+)", usage.stdout + usage.stderr))
     assert "--data-dir" in flags
     # The help of 3.7.3 still lists these flags, although its parser does not know them.
     flags -= {"--discovery", "--discovery-proxy"}
-    reference = (ROOT / "docs/reference/flags.md").read_text()
-    assert not [flag for flag in flags if f"| `{flag}` |" not in reference]
+    source = (ROOT / "tenure/src/serve/etcd_flags.rs").read_text()
+    known = {f"--{name}" for name in re.findall(r'\bflag\(\s*"([^"]+)"', source)}
+    assert not flags - known

@@ -385,17 +385,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_etcd_flag_is_documented() {
+    fn every_flag_that_is_not_implemented_is_documented() {
         let document = include_str!("../../../docs/reference/flags.md");
+        let mut exceptions = 0;
         for EtcdFlag { name, effect, .. } in FLAGS.iter().chain(DROPPED) {
             let here = match effect {
-                Effect::Ours => "works",
+                Effect::Ours => continue,
                 Effect::None => "no effect",
                 Effect::NoneIf(_) => "refused",
             };
             assert!(document.contains(&format!("| `--{name}` | {here} |")), "{name}: {here}");
+            exceptions += 1;
         }
-        assert_eq!(document.matches("| `--").count(), FLAGS.len() + DROPPED.len());
+        assert_eq!(document.matches("| `--").count(), exceptions);
         for name in GRADUATED {
             assert!(
                 EtcdFlag::from_name(name).is_some() && document.contains(&format!("`{name}`")),
