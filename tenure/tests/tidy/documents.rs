@@ -108,6 +108,7 @@ fn the_counts_in_the_readme_are_those_that_the_tests_enforce() {
     let excluded = names.filter(|name| name.starts_with("Test") && !name.contains('/')).count();
     for claim in [
         format!("{} planted bugs", faults("faults", "fault") + faults("servers", "fault")),
+        format!("miss {} others", faults("faults", "txt") + faults("servers", "txt")),
         format!("passes {} of", passed("common")),
         format!("and {} end-to-end tests; {excluded} more", passed("e2e")),
         format!("the {} storage tests", passed("kubernetes")),
