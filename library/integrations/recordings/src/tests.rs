@@ -51,7 +51,7 @@ async fn check_archives<M: Machine>(archives: &[PathBuf]) -> Fallible<()> {
         println!("opening {} in {}", M::DIRECTORY, archive.display());
         let files = tempdir()?;
         tar(archive, files.path(), &["--extract", "--gzip"])?;
-        check_files::<M>(&files.path().join(M::DIRECTORY)).await?;
+        Box::pin(check_files::<M>(&files.path().join(M::DIRECTORY))).await?;
     }
     Ok(())
 }
