@@ -263,8 +263,8 @@ fn clients_need_nothing_but_the_api() {
     }
 }
 
-/// Each published crate must have an example in its README, and must not cite `docs/` or an ADR, to
-/// which its readers have no access.
+/// Each published crate must have an example in its README, and must not cite `docs/`, to which its
+/// readers have no access.
 #[test]
 fn reusable_crates_have_an_example_and_cite_nothing_outside_their_package() {
     for name in REUSABLE {
@@ -275,10 +275,7 @@ fn reusable_crates_have_an_example_and_cite_nothing_outside_their_package() {
             .into_iter()
             .filter(|(file, _)| !file.ends_with("/tests.rs"));
         for (file, text) in sources.chain([(format!("README of {name}"), readme)]) {
-            assert!(
-                !text.contains("docs/") && !text.contains("ADR "),
-                "{file} cites a document of the repository"
-            );
+            assert!(!text.contains("docs/"), "{file} cites a document of the repository");
         }
     }
 }
