@@ -217,7 +217,7 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     ///
-    /// Fails if the member stops, or the cluster's feature level has no [sessions](crate::Sessions).
+    /// Fails if the member stops, or the cluster's level has no [sessions](crate::Sessions).
     pub async fn close_session(&self, session: SessionId) -> Result<(), SessionError> {
         if session.group != self.group_checksum() {
             return Err(SessionError::OtherGroup);
