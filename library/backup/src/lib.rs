@@ -12,6 +12,8 @@ mod clock;
 mod encryption;
 mod error;
 mod format;
+#[cfg(all(test, feature = "encryption"))]
+mod format_samples;
 mod listing;
 mod names;
 mod point;

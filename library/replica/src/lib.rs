@@ -13,6 +13,8 @@ mod failure_detector;
 mod feature_level;
 mod first_term;
 mod force_new_cluster;
+#[cfg(test)]
+mod format_samples;
 mod health;
 pub mod identity;
 mod job;

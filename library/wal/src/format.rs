@@ -369,3 +369,54 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
     (&bytes[at..at + 8]).get_u64_le()
 }
+
+#[cfg(test)]
+mod tests {
+    use tenure_format_samples::{assert_unchanged, each_variant};
+
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_segment_change_only_with_its_version() {
+        let hard_state = Some(HardState { current_term: 1, voted_for: NonZeroU64::new(2) });
+        let position = Position { index: 3, term: 4 };
+        let segment = SegmentHeader {
+            salt: 5,
+            sequence: 6,
+            len_bytes: 7,
+            epoch: 8,
+            previous_end: 9,
+            chain: 10,
+            last: position,
+            hard_state,
+        };
+        let mut parts = vec![segment.encode().0];
+        let entry = Record { index: 4, term: 4, time: 11, kind: 1, data: "command".into() };
+        for kind in each_variant![
+            BatchKind::Open => BatchKind::Open,
+            BatchKind::Append => BatchKind::Append,
+            BatchKind::Compact => BatchKind::Compact,
+            BatchKind::Reset => BatchKind::Reset,
+            BatchKind::Full => BatchKind::Full,
+        ] {
+            let is_append = kind == BatchKind::Append;
+            let header = BatchHeader {
+                kind,
+                chain: 12,
+                segment: 13,
+                offset: 14,
+                epoch: 15,
+                synced_offset: 16,
+                hard_state: if is_append { hard_state } else { None },
+                position,
+                commit_index: 17,
+                entry_count: 0,
+                length: 0,
+                body_checksum: 0,
+            };
+            let entries = if is_append { std::slice::from_ref(&entry) } else { &[] };
+            parts.push(BatchBuffer::default().encode(header, entries, Seed::new(5)).0.to_vec());
+        }
+        assert_unchanged("log", FORMAT_VERSION, parts);
+    }
+}

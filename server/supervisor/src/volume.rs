@@ -206,3 +206,25 @@ impl Volume {
 fn at<E: Display>(path: &Path) -> impl FnOnce(E) -> SupervisorError {
     move |error| SupervisorError::Volume { path: path.to_owned(), why: error.to_string() }
 }
+
+#[cfg(test)]
+mod tests {
+    use tenure_format_samples::assert_unchanged;
+
+    use super::*;
+    use crate::status::Pause;
+
+    #[test]
+    fn the_bytes_of_the_state_files_change_only_with_their_version() {
+        let state = DurableState {
+            is_founding: true,
+            pause: Some(Pause { recovery: 1, creators: ["creator".to_owned()].into() }),
+            member_urls: ["url".to_owned()].into(),
+            removed: vec![2],
+        };
+        let recoveries = Recoveries { witnessed: Some(3), refused: 4 };
+        let bodies = [serde_json::to_vec(&state), serde_json::to_vec(&recoveries)];
+        let files = bodies.map(|json| FORMAT.encode(&json.expect("a state is valid JSON")));
+        assert_unchanged("declared-cluster", FORMAT.version, files);
+    }
+}

@@ -17,6 +17,8 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+#[cfg(test)]
+mod format_samples;
 mod machines;
 mod record;
 mod report;

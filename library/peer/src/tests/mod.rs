@@ -404,3 +404,12 @@ fn relay_frames_round_trip_unless_they_are_too_large() {
         assert_eq!(decode_frame(only_frame(&out)).ok(), is_valid.then_some(Frame::Relay(frame)));
     }
 }
+
+/// A member tells what its peer understands by the version alone, so even a new field needs one.
+#[test]
+fn the_messages_change_only_with_the_version_of_the_protocol() {
+    let lines = include_str!("../../proto/peer.proto").lines();
+    let code = lines.map(|line| line.split_once("//").map_or(line, |(code, _)| code).trim());
+    let code = code.filter(|line| !line.is_empty());
+    tenure_format_samples::assert_unchanged("peer-protocol", VERSIONS.newest, code);
+}

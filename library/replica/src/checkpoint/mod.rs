@@ -8,5 +8,5 @@ pub(crate) mod part;
 pub(crate) mod read_check;
 pub(crate) mod schedule;
 pub(crate) mod segments;
-mod stream;
+pub(crate) mod stream;
 pub(crate) mod worker;

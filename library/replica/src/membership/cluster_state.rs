@@ -249,6 +249,24 @@ impl ClusterState {
     }
 }
 
+#[cfg(test)]
+impl ClusterState {
+    /// Returns a state in which every field has something to encode.
+    pub(crate) fn sample(inheritance: Inheritance, schema: Schema) -> ClusterState {
+        let history_id = HistoryId::from_random(3);
+        ClusterState {
+            level: 2,
+            schema,
+            history_id: Some(history_id),
+            log: Some(LogDigest::new(history_id, EntryId::new(Index(1), Term(1)))),
+            disagrees: true,
+            inheritance,
+            removed: Arc::new(Vec::from_iter(NodeId::new(4))),
+            diverged: Vec::from_iter(NodeId::new(5)),
+        }
+    }
+}
+
 /// Appends `id` unless the list contains it. Evicts the oldest id if the list is full.
 fn remember(ids: &mut Vec<NodeId>, id: NodeId) {
     if !ids.contains(&id) {

@@ -99,8 +99,7 @@ impl<M: StateMachine> Member<M> {
         let CheckpointChunk { snapshot, position, mut chunk } = checkpoint.next().await?;
         let state_hash = position.and_then(|position| position.state_hash);
         let manifest = Manifest { snapshot, state_hash, state_machine: M::name() };
-        out.write_all(PREFIX).await?;
-        frames.write(&mut out, &[&id.to_le_bytes()[..], &manifest.encode()].concat()).await?;
+        frames.write_header(&mut out, id, &manifest).await?;
         frames.write(&mut out, &chunk.data).await?;
         while !chunk.done {
             chunk = checkpoint.next().await?.chunk;
@@ -297,6 +296,16 @@ impl Frames {
         }
     }
 
+    async fn write_header(
+        &mut self,
+        out: &mut (impl AsyncWrite + Unpin),
+        id: u64,
+        manifest: &Manifest,
+    ) -> io::Result<()> {
+        out.write_all(PREFIX).await?;
+        self.write(out, &[&id.to_le_bytes()[..], &manifest.encode()].concat()).await
+    }
+
     async fn read_header(
         &mut self,
         input: &mut (impl AsyncRead + Unpin),
@@ -321,4 +330,28 @@ fn explain(error: io::Error) -> io::Error {
 
 fn invalid(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_format_samples::assert_unchanged;
+    use tenure_raft::{Configuration, NodeId, Snapshot};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_bytes_of_a_backup_change_only_with_its_version() {
+        let snapshot = Snapshot {
+            last_included: EntryId::new(Index(1), Term(2)),
+            time: ClusterTime(3),
+            configuration: Configuration::from_voters(NodeId::new(4)),
+        };
+        let manifest = Manifest { snapshot, state_hash: Some(5), state_machine: "name".into() };
+        let mut frames = Frames::default();
+        let mut file = Vec::new();
+        frames.write_header(&mut file, 6, &manifest).await.expect("a write to memory");
+        frames.write(&mut file, b"checkpoint").await.expect("a write to memory");
+        let version = (&PREFIX[8..]).get_u32_le();
+        assert_unchanged("backup-file", version, [file]);
+    }
 }

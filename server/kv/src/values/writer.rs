@@ -197,6 +197,13 @@ mod tests {
         (0..count).map(next).collect()
     }
 
+    /// These values are too short to be compressed, which would make the bytes depend on zstd.
+    #[test]
+    fn the_bytes_of_a_file_change_only_with_its_magic() {
+        let file = encode(&["first".into(), "second".into()]);
+        tenure_format_samples::assert_unchanged("value-file", MAGIC.escape_ascii(), [file]);
+    }
+
     #[test]
     fn content_shared_between_values_is_compressed() {
         for (common_bytes, max_bytes) in [(900, 90_000), (0, 500 * (1000 + 9) + FOOTER_BYTES)] {

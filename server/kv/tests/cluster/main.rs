@@ -6,6 +6,7 @@ mod crashes;
 mod early_commit;
 mod feature_levels;
 mod forks;
+mod format_samples;
 mod forwarding;
 mod full_disks;
 mod harness;

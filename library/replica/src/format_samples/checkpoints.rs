@@ -1,0 +1,76 @@
+//! The sample of a manifest and of the files that it lists, which have the manifest's version.
+
+use std::io;
+
+use tenure_codec::encode_state;
+use tenure_format_samples::{assert_unchanged, each_variant};
+use tenure_raft::{ClusterTime, Entry, Index, Payload, Snapshot};
+
+use super::{configuration, entry_id, member, record, schemas, small_file_version};
+use crate::checkpoint::files::DataFile;
+use crate::checkpoint::manifest::Manifest;
+use crate::checkpoint::segments::Segment;
+use crate::checkpoint::{part, stream};
+use crate::machine::sessions::SessionTable;
+use crate::membership::cluster_state::{ClusterState, Inheritance};
+use crate::test_machine::Text;
+use crate::{FileId, SessionId, State, View};
+
+const FILE: DataFile =
+    DataFile { id: FileId(1), cursor: 2, len_bytes: 3, crc: 4, is_withheld: false };
+
+fn manifest() -> Manifest {
+    let last_included = entry_id(5, 6);
+    Manifest {
+        snapshot: Snapshot { last_included, time: ClusterTime(7), configuration: configuration() },
+        segments: vec![Segment { last_included, cursor: 8, len_bytes: 9, crc: 10 }],
+        files: vec![FILE],
+    }
+}
+
+/// Returns an empty state, and one for each schema with everything else that a part can have.
+fn states() -> Vec<State> {
+    let last = entry_id(2, 1);
+    let inheritances = each_variant![
+        Inheritance::Unsettled { .. } => Inheritance::Unsettled { origin: member(3), last },
+        Inheritance::Unconfirmed { .. } => Inheritance::Unconfirmed { data_hash: 4, last },
+        Inheritance::Settled => Inheritance::Settled,
+    ];
+    let mut states = vec![State::new(Text::default(), Index(0))];
+    for (inheritance, schema) in inheritances.into_iter().zip(schemas().into_iter().cycle()) {
+        let mut sessions = SessionTable::new(schema.session_limits);
+        let output = Some("output".into());
+        sessions.record((SessionId::new(Index(1), 2), 3), (Index(4), ClusterTime(5)), output);
+        sessions.record((SessionId::of_key(6), 7), (Index(8), ClusterTime(9)), None);
+        sessions.expire_below(Index(1));
+        let mut cluster = ClusterState::sample(inheritance, schema);
+        let payload = Payload::Command("command".into());
+        cluster.hash_entry(&Entry { id: entry_id(2, 2), time: ClusterTime(10), payload });
+        let state = State::new(Text("text".to_owned()), Index(11));
+        states.push(State { cluster, sessions: sessions.into(), ..state });
+    }
+    states
+}
+
+type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
+
+fn written(save: impl FnOnce(Sink<'_>) -> Result<(), part::PartError>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    save(&mut |block| io::Write::write_all(&mut bytes, block)).expect("it is saved");
+    bytes
+}
+
+#[test]
+fn the_bytes_of_a_checkpoint_change_only_with_the_version_of_the_manifest() {
+    let manifest = manifest().encode();
+    let version = small_file_version(&manifest);
+    let mut parts = vec![manifest, stream::encode_header(&FILE)];
+    for state in states() {
+        let since = (state.applied_index > Index(0)).then_some(1);
+        parts.push(written(|sink| part::save(&state, since, sink)));
+    }
+    let view: View = Box::new(|out| io::Write::write_all(out, b"database"));
+    parts.push(written(|sink| part::save_copy(view, 1, sink)));
+    parts.push(encode_state(&record(), 1, None).expect("it can be encoded"));
+    assert_unchanged("checkpoint", version, parts);
+}

@@ -1,0 +1,102 @@
+//! The samples of log entries, which have the version of a command's header, and of receipts.
+
+use std::io;
+
+use bytes::Bytes;
+use tenure_format_samples::{assert_unchanged, each_variant};
+use tenure_raft::{ClusterTime, Index, Payload, Term};
+
+use super::{Record, configuration, member, record, schemas};
+use crate::machine::receipt::{Details, ReceiptBody, Stamp};
+use crate::machine::schema::Schema;
+use crate::membership::cluster_state::ClusterCommand;
+use crate::proposal::command;
+use crate::{
+    AnyCommand, Conditions, Context, MachineType, ProposalId, SessionId, Sessions, SnapshotReader,
+    SnapshotWriter, StateMachine,
+};
+
+/// A state machine of an embedder, of which only the commands matter.
+struct Machine;
+
+impl StateMachine for Machine {
+    type Command = Record;
+    type Output = ();
+    type Event = ();
+
+    const SESSIONS: Sessions<()> = Sessions::ENABLED;
+
+    fn apply(&mut self, _: &mut Context, _: &Record) {}
+
+    fn save(&self, _: &mut SnapshotWriter<'_>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn load(&mut self, _: &mut SnapshotReader<'_>) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn cluster_commands() -> Vec<ClusterCommand> {
+    let raise = |schema| ClusterCommand::RaiseLevel { level: 2, history_id: 3, schema };
+    let mut commands = each_variant![
+        ClusterCommand::RaiseLevel { .. } => raise(Schema::default()),
+        ClusterCommand::Diverged(_) => ClusterCommand::Diverged(member(4)),
+        ClusterCommand::Disagreement => ClusterCommand::Disagreement,
+        ClusterCommand::Settle { .. } => {
+            ClusterCommand::Settle { hash: 5, data_hash: 6, is_confirmed: true }
+        },
+        ClusterCommand::Confirm => ClusterCommand::Confirm,
+        ClusterCommand::Unknown => ClusterCommand::Unknown,
+        ClusterCommand::CloseSession(_) => ClusterCommand::CloseSession(SessionId::new(Index(7), 8)),
+    ];
+    commands.extend(schemas().map(raise));
+    commands
+}
+
+#[test]
+fn the_bytes_of_entries_change_only_with_the_version_of_the_header() {
+    let id = ProposalId { member: member(1), incarnation: 2, attempt: 3 };
+    let record = AnyCommand::new::<Machine>(record());
+    let encode = |conditions| {
+        command::encode(MachineType::of::<Machine>(), id, record.erased(), conditions)
+            .expect("it can be encoded")
+    };
+    let plain = encode(Conditions::default());
+    let version = plain[0];
+    let payloads = each_variant![
+        Payload::Empty => Payload::Empty,
+        Payload::Command(_) => Payload::Command(plain),
+        Payload::Configuration(_) => Payload::Configuration(Box::new(configuration())),
+    ];
+    let mut parts: Vec<Bytes> = Vec::new();
+    for (kind, bytes) in payloads.iter().map(crate::record::to_parts) {
+        parts.push([&[kind][..], &bytes].concat().into());
+    }
+    parts
+        .push(encode(Conditions { term: Some(Term(4)), session: Some((SessionId::of_key(5), 6)) }));
+    parts.extend(cluster_commands().into_iter().map(|it| command::encode_for_cluster(id, it)));
+    assert_unchanged("entries", version, parts);
+}
+
+#[test]
+fn the_bytes_of_a_receipt_change_only_with_its_version() {
+    let receipts = [Some(8), None].map(|state_hash| {
+        let details = Details {
+            term: Term(4),
+            time: ClusterTime(5),
+            feature_level: 6,
+            release: 7,
+            state_hash,
+        };
+        let receipt = ReceiptBody {
+            number: 1,
+            stamp: Stamp { index: Index(2), hash: 3 },
+            replacement: state_hash.map(|hash| Stamp { index: Index(9), hash }),
+            details: Some(details),
+            outputs: vec![(Index(2), "output".into())],
+        };
+        receipt.encode()
+    });
+    assert_unchanged("receipt", receipts[0][0], receipts);
+}
