@@ -41,7 +41,8 @@ pub trait Bucket: Debug + Send + Sync + 'static {
     fn get<'a>(&'a self, name: &'a str, activity: &'a Activity) -> Pending<'a, Bytes>;
 
     /// Lists the names and sizes in bytes of the objects, in any order. If `directory` is given,
-    /// lists only the objects whose names begin with `directory` and a slash.
+    /// lists only the objects whose names begin with `directory` and a slash. Fails rather than
+    /// return only the first pages of a listing.
     fn list<'a>(
         &'a self,
         directory: Option<&'a str>,

@@ -25,6 +25,11 @@ pub(super) enum Failure {
     TooLarge,
 }
 
+/// The value of `IsTruncated` in a page of a listing, which `object_store` does not parse. It is an
+/// extension of the response, if the page has the element.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct IsTruncated(pub(super) bool);
+
 /// The transport of one request to the bucket, and of its retries.
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
@@ -53,6 +58,7 @@ impl HttpConnector for Connector {
 impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
+        let is_listing = head.uri.query().is_some_and(|query| query.contains("list-type="));
         let request = http::Request::from_parts(head, body.collect().await?.to_bytes());
         match self.client.send(request, &self.activity).await {
             Ok(mut response) => {
@@ -62,6 +68,8 @@ impl HttpService for Connector {
                 }
                 if !response.status().is_success() {
                     *response.body_mut() = summary(response.body()).into();
+                } else if is_listing {
+                    note_truncation(&mut response)?;
                 }
                 Ok(response.map(Into::into))
             }
@@ -73,6 +81,20 @@ impl HttpService for Connector {
             Err(error) => Err(HttpError::new(HttpErrorKind::Request, error)),
         }
     }
+}
+
+/// Adds [`IsTruncated`] to a page of a listing. Fails if the response is another document, such as
+/// a proxy's login page, which `object_store` would take for an empty listing.
+fn note_truncation(response: &mut Response<Bytes>) -> Result<(), HttpError> {
+    let body = String::from_utf8_lossy(response.body());
+    if let Some(text) = element(&body, "IsTruncated") {
+        let is_last = text.trim().eq_ignore_ascii_case("false");
+        response.extensions_mut().insert(IsTruncated(!is_last));
+    } else if !body.contains("<ListBucketResult") {
+        let error = io::Error::other("the response is not a listing of a bucket");
+        return Err(HttpError::new(HttpErrorKind::Decode, error));
+    }
+    Ok(())
 }
 
 /// Returns the region that an error response gives for the bucket.

@@ -22,13 +22,13 @@ use bytes::Bytes;
 use http::HeaderMap;
 use md5::{Digest, Md5};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential};
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStoreExt, RetryConfig, StaticCredentialProvider};
 use tokio::sync::Mutex;
 
 use self::config::{Config, Files, Variables, is_name};
-use self::connector::{Connector, Failure};
+use self::connector::{Connector, Failure, IsTruncated};
 use self::endpoint::Endpoints;
 use self::session::Session;
 use super::{Activity, Bucket, Pending, check_size};
@@ -209,18 +209,25 @@ impl S3 {
             };
             match self.send(activity, HeaderMap::new(), list).await? {
                 Ok(page) => {
+                    let is_last = is_last_page(&page, max_keys);
                     for object in page.result.objects {
                         bytes += cost(object.location.as_ref());
                         objects.push((object.location, object.size));
                     }
-                    let Some(token) = page.page_token else { return Ok(objects) };
-                    bytes += cost(&token);
-                    if !tokens.insert(token.clone()) {
-                        return Err(io::Error::other(
-                            "the store has repeated a continuation token",
-                        ));
+                    if is_last {
+                        return Ok(objects);
                     }
-                    options.page_token = Some(token);
+                    options.page_token = page.page_token.filter(|token| !token.is_empty());
+                    if let Some(token) = &options.page_token {
+                        bytes += cost(token);
+                        if !tokens.insert(token.clone()) {
+                            return Err(io::Error::other(
+                                "the store has repeated a continuation token",
+                            ));
+                        }
+                    } else {
+                        options.offset = Some(next_offset(&objects, options.offset.as_deref())?);
+                    }
                     options.max_keys = (2 * max_keys < MAX_PAGE_KEYS).then_some(2 * max_keys);
                 }
                 Err(error) => match invalid_key(&error) {
@@ -240,6 +247,29 @@ impl S3 {
             "the listing has not ended after {} objects; give the backup a prefix of its own",
             objects.len()
         )))
+    }
+}
+
+/// Whether a page that could have had `max_keys` objects ends its listing. The continuation token
+/// alone does not tell: some stores send an empty one on the last page, and some send none at all.
+fn is_last_page(page: &PaginatedListResult, max_keys: usize) -> bool {
+    if let Some(IsTruncated(is_truncated)) = page.result.extensions.get() {
+        return !is_truncated;
+    }
+    page.page_token.as_deref().is_none_or(str::is_empty) && page.result.objects.len() < max_keys
+}
+
+/// Returns the key after which a listing continues if its page has no continuation token. Fails
+/// unless the store lists in the order of keys, and has got beyond the previous `offset`.
+fn next_offset(objects: &[(Path, u64)], offset: Option<&str>) -> io::Result<String> {
+    let keys = || objects.iter().map(|(path, _)| -> &str { path.as_ref() });
+    match keys().next_back() {
+        Some(last) if offset < Some(last) && keys().is_sorted() => Ok(last.to_owned()),
+        _ => Err(io::Error::other(format!(
+            "the listing may be incomplete: after {} objects, the store sends no continuation \
+             token, and does not continue after the last key. It must support ListObjectsV2",
+            objects.len()
+        ))),
     }
 }
 

@@ -232,17 +232,29 @@ async fn a_file_that_hangs_does_not_hang_the_requests() {
 /// Returns a bucket whose store gives the same response to its first five requests, with a `pause`
 /// after each line of the body.
 async fn answering(home: &Home, status: u16, body: String, pause: Duration) -> S3 {
+    answering_with(home, status, move |_| body.clone(), pause).await
+}
+
+/// Does the same as [`answering`], but computes each body from the first line of the request.
+async fn answering_with(
+    home: &Home,
+    status: u16,
+    respond: impl Fn(&str) -> String + Send + 'static,
+    pause: Duration,
+) -> S3 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("AWS_ENDPOINT_URL=http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
-        let head = format!(
-            "HTTP/1.1 {status} \r\nconnection: close\r\netag: a\r\ncontent-length: {}\r\n\r\n",
-            body.len()
-        );
         for _ in 0..5 {
             let (reader, mut writer) = listener.accept().await?.0.into_split();
             let mut lines = BufReader::new(reader).lines();
+            let request = lines.next_line().await?.unwrap_or_default();
+            let body = respond(&request);
             while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
+            let head = format!(
+                "HTTP/1.1 {status} \r\nconnection: close\r\netag: a\r\ncontent-length: {}\r\n\r\n",
+                body.len()
+            );
             writer.write_all(head.as_bytes()).await?;
             for line in body.split_inclusive('\n') {
                 writer.write_all(line.as_bytes()).await?;
@@ -252,6 +264,67 @@ async fn answering(home: &Home, status: u16, body: String, pause: Duration) -> S
         io::Result::Ok(())
     });
     home.open(&endpoint).unwrap()
+}
+
+/// Returns a page of a listing with an object for each character of `names`, and with `elements`.
+fn page(names: &str, elements: &str) -> String {
+    let object = |name| {
+        format!(
+            "<Contents><Key>prefix/{name}</Key><Size>1</Size>\
+             <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+        )
+    };
+    let objects: String = names.chars().map(object).collect();
+    format!("<ListBucketResult>{elements}{objects}</ListBucketResult>")
+}
+
+const TRUNCATED: &str = "<IsTruncated>true</IsTruncated>";
+const NOT_TRUNCATED: &str = "<IsTruncated>false</IsTruncated>";
+const EMPTY_TOKEN: &str = "<NextContinuationToken></NextContinuationToken>";
+
+/// Lists a bucket whose store responds with `first`, and with `second` if the request has `query`.
+/// Returns the concatenated names.
+async fn list_pages(first: String, query: &'static str, second: String) -> io::Result<String> {
+    let respond =
+        move |request: &str| if request.contains(query) { &second } else { &first }.clone();
+    let home = Home::new(KEYS);
+    let s3 = answering_with(&home, 200, respond, Duration::ZERO).await;
+    Ok(s3.list(None, &Activity::default()).await?.into_iter().map(|(name, _)| name).collect())
+}
+
+#[tokio::test]
+async fn a_listing_ends_at_a_last_page_with_an_empty_token() {
+    let first = page("ab", &format!("{TRUNCATED}<NextContinuationToken>t</NextContinuationToken>"));
+    for elements in [format!("{NOT_TRUNCATED}{EMPTY_TOKEN}"), EMPTY_TOKEN.to_owned()] {
+        let listed = list_pages(first.clone(), "continuation-token=t", page("c", &elements));
+        assert_eq!(listed.await.unwrap(), "abc");
+    }
+}
+
+#[tokio::test]
+async fn a_truncated_page_without_a_token_is_continued_after_its_last_key() {
+    let full = "b".repeat(MAX_PAGE_KEYS);
+    let with_empty_token = format!("{TRUNCATED}{EMPTY_TOKEN}");
+    for (names, elements) in [("ab", TRUNCATED), ("ab", &with_empty_token), (&full, "")] {
+        let second = page("c", NOT_TRUNCATED);
+        let listed = list_pages(page(names, elements), "start-after=prefix%2Fb", second);
+        assert_eq!(listed.await.unwrap(), format!("{names}c"));
+    }
+}
+
+#[tokio::test]
+async fn a_listing_that_may_be_incomplete_fails() {
+    for (first, second, why) in [
+        // The store ignores `start-after`.
+        (page("ab", TRUNCATED), page("ab", TRUNCATED), "may be incomplete"),
+        // The store lists in another order than that of the keys.
+        (page("ca", TRUNCATED), page("", NOT_TRUNCATED), "may be incomplete"),
+        (page("", TRUNCATED), page("", NOT_TRUNCATED), "may be incomplete"),
+        ("<html><body>Log in</body></html>".to_owned(), String::new(), "not a listing"),
+    ] {
+        let error = list_pages(first, "start-after", second).await.unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
+    }
 }
 
 #[tokio::test]
