@@ -42,11 +42,13 @@ impl Listing {
 
     /// The complete snapshots, whose manifest and data objects are all listed, oldest first.
     pub(crate) fn bases(&self) -> impl DoubleEndedIterator<Item = &BaseName> {
-        let all = self
-            .objects
+        self.manifests().filter(|base| self.base_bytes(base).is_some())
+    }
+
+    fn manifests(&self) -> impl DoubleEndedIterator<Item = &BaseName> {
+        self.objects
             .keys()
-            .filter_map(|it| if let Object::Base(base) = it { Some(base) } else { None });
-        all.filter(|base| self.base_bytes(base).is_some())
+            .filter_map(|it| if let Object::Base(base) = it { Some(base) } else { None })
     }
 
     /// The total size in bytes of the objects that hold a snapshot's data, or `None` if one of them
@@ -86,15 +88,16 @@ impl Listing {
             base.lifetime.is_over(now) && needed.is_none_or(|it| base.index <= it)
         };
         let old_count = self.bases().take_while(is_old).count();
-        let kept: BTreeSet<BaseId> =
-            self.bases().skip(old_count.saturating_sub(2)).map(BaseName::id).collect();
+        let first_kept = self.bases().skip(old_count.saturating_sub(2)).map(BaseName::id).min();
         // Delete no log objects until a base has left the window: an earlier base, which needs
         // them, may merely be missing from the listing.
-        let oldest = if old_count > 0 { kept.first().copied() } else { None }.unwrap_or_default();
+        let oldest = first_kept.filter(|_| old_count > 0).unwrap_or_default();
 
+        // A manifest proves that all its parts were uploaded, even if the listing lacks some.
+        let finished: BTreeSet<BaseId> = self.manifests().map(BaseName::id).collect();
         let is_unused = |base: BaseId| {
             let is_orphan =
-                !kept.contains(&base) && base.uptime_ms + ORPHAN_GRACE_MS <= now.uptime_ms;
+                !finished.contains(&base) && base.uptime_ms + ORPHAN_GRACE_MS <= now.uptime_ms;
             base < oldest || is_orphan || Some(base) == abandoned
         };
         let is_expired = |object: &Object| match *object {

@@ -17,6 +17,8 @@ pub(crate) struct Memory {
     pub(crate) is_slow: AtomicBool,
     pub(crate) panics: AtomicBool,
     pub(crate) denies_listings: AtomicBool,
+    /// Whether listings lack the objects that hold log entries.
+    pub(crate) hides_log: AtomicBool,
 }
 
 impl Memory {
@@ -69,9 +71,12 @@ impl Bucket for Memory {
         if self.denies_listings.load(Ordering::Relaxed) {
             return Box::pin(std::future::ready(Err(std::io::ErrorKind::PermissionDenied.into())));
         }
+        let hides_log = self.hides_log.load(Ordering::Relaxed);
         self.respond(|all| {
-            let listed =
-                all.iter().filter(|(name, _)| name.starts_with(directory.unwrap_or_default()));
+            let is_hidden = |name: &str| hides_log && name.contains("/log-");
+            let listed = all.iter().filter(|(name, _)| {
+                name.starts_with(directory.unwrap_or_default()) && !is_hidden(name)
+            });
             Some(listed.map(|(name, object)| (name.clone(), object.len() as u64)).collect())
         })
     }

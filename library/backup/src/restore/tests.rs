@@ -274,3 +274,10 @@ fn parts_of_failed_uploads_expire_even_without_a_complete_base() {
         [base(5).part(0), base(995).part(0)]
     );
 }
+
+#[test]
+fn a_snapshot_is_not_deleted_because_a_listing_lacks_its_parts() {
+    let mut listing = timeline(0, &[base(10), BaseName { parts: 2, ..base(30) }], &[log(10, 40)]);
+    listing.objects.remove(&base(10).part(0));
+    assert_eq!(listing.expired(lifetime(87_000, 999_999), None), []);
+}

@@ -36,6 +36,12 @@ struct Survey {
     /// The result of the last listing of the bucket, without the objects that have expired.
     listing: Listing,
     hashes: HashCache,
+    /// The newest uploaded log object at the time of the last listing.
+    tail: Option<LogName>,
+    /// Whether the last listing has everything that the previous one had, and reaches that one's
+    /// `tail`. Only then are objects deleted, because a listing that lacks an object can make
+    /// others look unneeded. The current tail is not required, since a store may list it late.
+    is_confirmed: bool,
     has_forked: bool,
     /// Whether the newest base snapshot must be replaced, because it is encrypted with an old key,
     /// or was uploaded before a verification of the backup failed to replay it.
@@ -54,6 +60,8 @@ impl<M: StateMachine> Writer<'_, M> {
         let mut survey = Survey {
             listing: Listing { directory: self.directory, objects: BTreeMap::new() },
             hashes: HashCache::new(),
+            tail: None,
+            is_confirmed: false,
             has_forked: false,
             is_base_obsolete: false,
             abandoned: None,
@@ -68,7 +76,9 @@ impl<M: StateMachine> Writer<'_, M> {
                 return;
             }
             // Delete before uploading, since the bucket may be full.
-            self.delete_expired(&mut survey).await;
+            if survey.is_confirmed {
+                self.delete_expired(&mut survey).await;
+            }
             let has_failed = self.is_base_due(&survey) && !self.replace_base(&mut survey).await;
             self.context.metrics().has_snapshot_failed.set(has_failed.into());
             self.context.metrics().has_task_failed.set(0);
@@ -148,6 +158,9 @@ impl<M: StateMachine> Writer<'_, M> {
             || earlier
                 .bases()
                 .any(|&base| !is_listed(Object::Base(base)) || listing.base_bytes(&base).is_none());
+        let earlier_tail = survey.tail.replace(tail);
+        let reaches_tail = earlier_tail.is_some_and(|it| listing.log().next_back() >= Some(&it));
+        survey.is_confirmed = reaches_tail && !has_lost_objects;
         if has_lost_objects {
             context.on_gap("objects were deleted from the bucket before their retention had ended");
         } else if !is_listed(Object::Log(tail)) && self.key_of(Object::Log(tail)).await?.is_some() {

@@ -215,6 +215,23 @@ async fn an_object_that_is_deleted_before_the_newest_base_counts_as_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn nothing_is_deleted_while_the_listing_is_incomplete() {
+    let bucket = Arc::new(Memory::default());
+    let backup = ContinuousBackup::new(bucket.clone(), Encryption::none());
+    let settings = Settings { retention: SETTLED, ..Settings::default() };
+    let member = start_with(&Cluster::new(1, 1), 0, &backup, settings).await;
+    count_to_fifty(&member).await;
+    bucket.hides_log.store(true, Ordering::Relaxed);
+    let before = bucket.objects().clone();
+    let count_kept = || bucket.objects().keys().filter(|name| before.contains_key(*name)).count();
+    sleep(10 * SETTLED).await;
+    assert_eq!(count_kept(), before.len());
+    bucket.hides_log.store(false, Ordering::Relaxed);
+    sleep(10 * SETTLED).await;
+    assert_eq!((count_kept(), restored_count(&backup).await), (0, 50));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_running_member_that_is_reverted_to_before_the_oldest_object_begins_a_timeline() {
     // Two runs with the same seed have the same timeline. The longer run represents the history
     // that the revert loses.
