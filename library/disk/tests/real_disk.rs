@@ -80,3 +80,18 @@ fn appends_of_any_size_mix_with_reads_and_writes() {
     expected.resize(LEN, 0);
     assert!(std::fs::read(directory.path().join("log")).expect("a file") == expected);
 }
+
+/// Like those of SquashFS, the directories of `/proc` cannot be synced.
+#[cfg(target_os = "linux")]
+#[test]
+#[expect(clippy::disallowed_types, reason = "the path names a real file descriptor")]
+fn a_volume_may_be_mounted_in_a_tree_that_cannot_be_synced() {
+    use std::os::fd::AsRawFd;
+
+    let volume = tempfile::tempdir().expect("a directory");
+    let handle = std::fs::File::open(volume.path()).expect("nothing fails");
+    let mount_point = format!("/proc/self/fd/{}", handle.as_raw_fd());
+    for path in [format!("{mount_point}/data"), mount_point] {
+        RealDisk::open(path).expect("the volume itself can be synced");
+    }
+}

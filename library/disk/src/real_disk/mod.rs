@@ -125,6 +125,14 @@ impl RealDisk {
     }
 }
 
+/// The errors of a sync which show that we have not created anything in that directory: we may not
+/// read it, or its file system is read-only. SquashFS has no sync, and returns `EINVAL`.
+const FOREIGN_PARENT: [io::ErrorKind; 3] = [
+    io::ErrorKind::PermissionDenied,
+    io::ErrorKind::ReadOnlyFilesystem,
+    io::ErrorKind::InvalidInput,
+];
+
 /// Creates a directory and its missing parents, and makes each of them durable in its parent.
 fn create_directory(path: &Path) -> Result<(), DiskError> {
     let parent = match path.parent() {
@@ -139,8 +147,7 @@ fn create_directory(path: &Path) -> Result<(), DiskError> {
     if path.is_dir() {
         // An earlier process may have created the directory, and crashed before this sync.
         return match sync_parent() {
-            // A parent that we may not read was not created by us.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            Err(error) if FOREIGN_PARENT.contains(&error.kind()) => Ok(()),
             synced => synced.map_err(io("sync the directory", parent)),
         };
     }
