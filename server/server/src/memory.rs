@@ -48,16 +48,18 @@ fn total_bytes(meminfo: &str) -> Option<u64> {
 fn cgroup_limit(membership: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
+        let (root, files): (_, &[&str]) = match controllers {
+            // Above `memory.high`, the kernel stalls the process instead of killing it.
+            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
             _ if controllers.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
             }
             _ => return None,
         };
         let limits = Path::new(path.trim_start_matches('/'))
             .ancestors()
-            .filter_map(|group| read(&Path::new(root).join(group).join(file)));
+            .flat_map(|group| files.iter().map(move |file| Path::new(root).join(group).join(file)))
+            .filter_map(|path| read(&path));
         limits.filter_map(|text| text.trim().parse::<u64>().ok()).min()
     };
     membership.lines().filter_map(limit_of).min()
@@ -72,6 +74,7 @@ mod tests {
         let read = |path: &Path| {
             let text = match path.to_str()? {
                 "/sys/fs/cgroup/pods/a/memory.max" => "max\n",
+                "/sys/fs/cgroup/pods/b/memory.high" => "800\n",
                 "/sys/fs/cgroup/pods/memory.max" => "1000\n",
                 "/sys/fs/cgroup/memory/memory.limit_in_bytes" => "500\n",
                 _ => return None,
@@ -79,6 +82,7 @@ mod tests {
             Some(text.to_owned())
         };
         assert_eq!(cgroup_limit("0::/pods/a\n", read), Some(1000));
+        assert_eq!(cgroup_limit("0::/pods/b\n", read), Some(800));
         assert_eq!(cgroup_limit("5:cpu,cpuacct:/x\n4:memory:/docker/abc\n", read), Some(500));
         assert_eq!(cgroup_limit("0::/\n", read), None);
         assert_eq!(total_bytes("MemTotal:        2048 kB\nMemFree: 1 kB\n"), Some(2 << 20));
