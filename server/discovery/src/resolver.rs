@@ -47,18 +47,22 @@ impl From<io::Error> for Failure {
 }
 
 impl Resolver {
-    /// Creates a resolver from `/etc/resolv.conf`. Fails if the file exists but cannot be read or
-    /// parsed.
+    /// Creates a resolver from `/etc/resolv.conf`. Fails if the file exists but cannot be read.
     pub fn from_system() -> Result<Resolver, String> {
         // Without the file, the default is a DNS server on localhost.
         let text = fs::read(CONFIGURATION).or_else(|error| match error.kind() {
             io::ErrorKind::NotFound => Ok(Vec::new()),
             _ => Err(format!("{CONFIGURATION}: {error}")),
         })?;
-        let settings = Config::parse(text).map_err(|error| format!("{CONFIGURATION}: {error}"))?;
+        Ok(Resolver::from_configuration(&text))
+    }
+
+    /// Skips the lines and options that are unknown or invalid, as Go's resolver does.
+    fn from_configuration(text: &[u8]) -> Resolver {
+        let (settings, _skipped) = Config::parse_with_errors(text);
         let servers = settings.get_nameservers_or_local().into_iter();
         let servers = servers.map(|server| SocketAddr::new(IpAddr::from(server), PORT)).collect();
-        Ok(Resolver { servers: tests_server().map_or(servers, |server| vec![server]), settings })
+        Resolver { servers: tests_server().map_or(servers, |server| vec![server]), settings }
     }
 
     /// Looks up the SRV records of `name`. They are sorted by priority (lowest value first), and
@@ -351,6 +355,16 @@ pub(crate) mod tests {
             _ => Answer::Nothing,
         });
         assert_eq!(ports(&resolver, "x.test"), Ok(vec![3, 2, 1]));
+    }
+
+    #[test]
+    fn unknown_lines_and_options_of_the_configuration_are_skipped() {
+        let resolver = Resolver::from_configuration(
+            b"hostresorder local bind\nnameserver dns.test\nnameserver 127.0.0.53\n\
+              options insecure1 ndots:2\nsearch a.test\n",
+        );
+        assert_eq!(resolver.servers, [SocketAddr::from(([127, 0, 0, 53], PORT))]);
+        assert_eq!(resolver.full_names("x.y"), ["x.y.a.test", "x.y"]);
     }
 
     #[test]
