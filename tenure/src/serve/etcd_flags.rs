@@ -264,9 +264,10 @@ pub(crate) fn current_name(name: &str) -> &str {
 const V2_STAGES: &[&str] =
     &["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
-/// The names of etcd 3.7's feature gates. Only `SetMemberLocalAddr` has a visible effect; the other
-/// gates choose between equivalent implementations, or enable checks that Tenure always makes.
-const FEATURES: [&str; 11] = [
+/// The names of etcd 3.7's feature gates, and `NonBlockingDefrag` of 3.8. Only `SetMemberLocalAddr`
+/// has a visible effect; the other gates choose between equivalent implementations, or enable
+/// checks that Tenure always makes.
+const FEATURES: [&str; 12] = [
     "AllAlpha",
     "AllBeta",
     "CompactHashCheck",
@@ -274,6 +275,7 @@ const FEATURES: [&str; 11] = [
     "InitialCorruptCheck",
     "LeaseCheckpoint",
     "LeaseCheckpointPersist",
+    "NonBlockingDefrag",
     "PriorityRequest",
     LOCAL_ADDRESS,
     "StopGRPCServiceOnDefrag",

@@ -218,3 +218,9 @@ async fn the_environment_configures_a_member() {
         .await_log("WARN --max-wals is a setting of etcd that has no effect here")
         .await;
 }
+
+#[test]
+fn a_feature_gate_of_etcd_3_8_is_known() {
+    let said = refused(&["--feature-gates=NonBlockingDefrag=false,Unknown=true"], &[]);
+    assert!(said.contains("unrecognized feature gate: Unknown"), "{said}");
+}
