@@ -2,7 +2,7 @@
 //!
 //! Most keys are the names of flags; some flags are in nested blocks instead, and some cannot be
 //! set in a file. As in etcd, keys are case-insensitive and an unknown key is not an error, but
-//! Tenure logs a warning for it.
+//! Tenure logs a warning for it. A misplaced key that would restrict access is an error.
 
 use super::etcd_flags::{DROPPED, EtcdFlag, Kind};
 use super::yaml::{self, Value};
@@ -67,6 +67,9 @@ const ONLY_FLAGS: [&str; 6] = [
     "version",
 ];
 
+/// The parts of the names of the flags that restrict who may connect.
+const RESTRICTIONS: [&str; 4] = ["client-cert-auth", "trusted-ca-file", "crl-file", "-allowed-"];
+
 /// The separator for lists of allowed certificate names from a configuration file. Such a list is
 /// joined into one flag value, with this character before each name.
 ///
@@ -87,7 +90,9 @@ pub(super) struct Settings {
 /// a given name.
 pub(super) fn read(text: &str, is_flag: &dyn Fn(&str) -> bool) -> Result<Settings, String> {
     let mut settings = Settings::default();
-    settings.block("", &yaml::parse(text)?, is_flag)?;
+    let file = yaml::parse(text)?;
+    settings.block("", &file, is_flag)?;
+    settings.check_restrictions(&file)?;
     Ok(settings)
 }
 
@@ -140,6 +145,26 @@ impl Settings {
                 self.block(&inner, value, is_flag)?;
             } else {
                 self.ignored.push(format!("{prefix}{key}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a flag that restricts access is only at the top level of `file`, where it has no
+    /// effect. The member would admit those whom the operator has meant to keep out.
+    fn check_restrictions(&self, file: &Value) -> Result<(), String> {
+        let Value::Map(pairs) = file else { return Ok(()) };
+        for (key, value) in pairs.iter() {
+            let flag = key.to_lowercase();
+            let Some((path, _)) = NESTED.iter().find(|(_, name)| *name == flag) else { continue };
+            let restricts = RESTRICTIONS.iter().any(|part| flag.contains(part))
+                && text_of(&flag, value).is_none_or(|text| !text.is_empty() && text != "false");
+            if restricts && self.flags.iter().all(|(name, _)| *name != flag) {
+                let (block, nested) = path.split_once('.').expect("the path is nested");
+                return Err(format!(
+                    "{key} has no effect at the top level, so it would keep nobody out: make it \
+                     the key {nested} of the block {block}, or remove it"
+                ));
             }
         }
         Ok(())

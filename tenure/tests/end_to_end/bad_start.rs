@@ -220,6 +220,15 @@ async fn the_environment_configures_a_member() {
 }
 
 #[test]
+fn a_restriction_at_the_wrong_place_of_a_configuration_file_is_refused() {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    // The invalid URL ends a member that ignores the restriction.
+    std::fs::write(&file, "trusted-ca-file: ca.pem\nlisten-peer-urls: nowhere").expect("a write");
+    let said = refused(&["--config-file", file.path().to_str().expect("text")], &[]);
+    assert!(said.contains("of the block client-transport-security"), "{said}");
+}
+
+#[test]
 fn a_feature_gate_of_etcd_3_8_is_known() {
     let said = refused(&["--feature-gates=NonBlockingDefrag=false,Unknown=true"], &[]);
     assert!(said.contains("unrecognized feature gate: Unknown"), "{said}");
