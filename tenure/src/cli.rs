@@ -18,7 +18,7 @@ use tenure_ctl::{ClientCommand, exit};
 use crate::dev::DevArguments;
 use crate::serve::arguments::Rewritten;
 use crate::serve::{self, BAD_COMMAND_LINE, ServeArguments};
-use crate::{help, stdout, workbench};
+use crate::{help, stderr, stdout, workbench};
 
 /// A replicated, strictly serializable key-value store that speaks the etcd v3 API.
 #[derive(Debug, Parser)]
@@ -100,7 +100,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
             // Nothing can be done if even the error cannot be printed.
             let _ = error.print();
             if let Some(usage) = missing_usage(&error, &words) {
-                eprintln!("\n{usage}");
+                stderr::print_line(&format!("\n{usage}"));
             }
             Err(ExitCode::from(exit_code(&error, &words)))
         }
@@ -154,7 +154,7 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
         .try_get_matches_from(&arguments)
         .or_else(|_| help::with_groups(definition.clone()).try_get_matches_from(&arguments))?;
     for line in tenure_ctl::options::debug_lines(&matches) {
-        eprintln!("{line}");
+        stderr::print_line(&line);
     }
     let cli =
         Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))?;

@@ -20,7 +20,7 @@ mod zk;
 use std::process::ExitCode;
 
 use cli::Command;
-use tenure_ctl::stdout;
+use tenure_ctl::{stderr, stdout};
 
 /// The global allocator. Memory of all sizes is allocated on one thread and freed on another, which
 /// mimalloc handles well.

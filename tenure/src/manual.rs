@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use clap_complete::Shell;
 
-use crate::{cli, stdout};
+use crate::{cli, stderr, stdout};
 
 /// Prints the completion script of `shell`.
 pub(crate) fn print_completions(shell: Shell) -> ExitCode {
@@ -29,7 +29,7 @@ fn exit_code(what: &str, written: io::Result<()>) -> ExitCode {
     match written {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("Error: cannot write {what}: {error}");
+            stderr::print_line(&format!("Error: cannot write {what}: {error}"));
             ExitCode::FAILURE
         }
     }

@@ -8,6 +8,8 @@ use clap::{Args, Subcommand};
 use tenure_migrate::{EtcdLock, Layout, MigrateError};
 use tenure_server::FLAG_NAMES;
 
+use crate::{stderr, stdout};
+
 /// The subcommands of `migrate`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MigrateCommand {
@@ -56,12 +58,9 @@ impl Directories {
 
 pub(crate) fn main(command: &MigrateCommand) -> ExitCode {
     match run(command) {
-        Ok(text) => {
-            print!("{text}");
-            ExitCode::SUCCESS
-        }
+        Ok(text) => stdout::write(text).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
         Err(error) => {
-            eprintln!("Error: {error}");
+            stderr::print_line(&format!("Error: {error}"));
             ExitCode::FAILURE
         }
     }
@@ -77,9 +76,9 @@ fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
             let layout = directories.layout();
             let is_running = matches!(EtcdLock::take(&layout), Err(MigrateError::Locked { .. }));
             if is_running {
-                eprintln!(
+                stderr::print_line(
                     "etcd is running on this directory: its files change while they are read, \
-                     so retry if the check fails"
+                     so retry if the check fails",
                 );
             }
             let report = tenure_migrate::check(

@@ -10,6 +10,7 @@ use tenure_ctl::{MemberArguments, RestoreArguments};
 use tenure_server::{Config, RestoreOptions};
 
 use crate::serve::ServeArguments;
+use crate::stdout;
 
 /// Restores a snapshot file into a new data directory. An error is a message for the user.
 pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
@@ -56,5 +57,6 @@ pub(crate) fn config(arguments: &MemberArguments) -> Result<Config, String> {
 
 /// Prints how to start a member that has been restored.
 pub(crate) fn print_next_step(config: &Config) {
-    println!("restored into {}: start the member with that --data-dir", config.data_dir.display());
+    let data_dir = config.data_dir.display();
+    stdout::print_line(&format!("restored into {data_dir}: start the member with that --data-dir"));
 }

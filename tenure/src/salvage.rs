@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 use tenure_server::Salvaged;
 
-use crate::stdout;
+use crate::{stderr, stdout};
 
 /// The arguments of `salvage`.
 #[derive(Debug, Args)]
@@ -28,7 +28,7 @@ pub(crate) fn main(SalvageArguments { data_dir, wal_dir, output }: &SalvageArgum
         match tenure_server::salvage(data_dir, wal_dir.as_deref(), output) {
             Ok(salvaged) => salvaged,
             Err(error) => {
-                eprintln!("Error: {error}");
+                stderr::print_line(&format!("Error: {error}"));
                 return ExitCode::FAILURE;
             }
         };

@@ -9,6 +9,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::{env, fs, io};
 
+use crate::stderr;
+
 const PROGRAM: &str = "tenure-workbench";
 
 /// The exit code if the workbench cannot be run. With 1, it reports that a seed or a test failed.
@@ -51,11 +53,11 @@ pub(crate) fn main(arguments: &[OsString]) -> ExitCode {
         Ok(mut command) => command.args(arguments).exec(),
         Err(error) => error,
     };
-    eprintln!(
+    stderr::print_line(&format!(
         "Error: cannot run {PROGRAM}: {error}\n\
          This command needs that executable in the same directory as `tenure`. The packages include \
          it. From source, run `cargo build`, or `cargo install --locked --path workbench`."
-    );
+    ));
     ExitCode::from(CANNOT_RUN)
 }
 

@@ -27,6 +27,7 @@ use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use tenure_ctl::options::Options;
+use tenure_ctl::stderr;
 use tenure_ctl::stdout::print_line;
 use tokio::net::TcpListener;
 
@@ -54,7 +55,7 @@ pub fn main(arguments: ConsoleArguments, znodes: ReadZnode) -> ExitCode {
     let endpoints = match options.endpoints() {
         Ok(endpoints) => endpoints.to_vec(),
         Err(failure) => {
-            eprintln!("{failure}");
+            stderr::print_line(&failure.to_string());
             return ExitCode::FAILURE;
         }
     };
@@ -69,7 +70,7 @@ pub fn main(arguments: ConsoleArguments, znodes: ReadZnode) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("Error: {error:#}");
+            stderr::print_line(&format!("Error: {error:#}"));
             ExitCode::FAILURE
         }
     }

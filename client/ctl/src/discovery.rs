@@ -6,6 +6,7 @@ use super::{Failure, exit};
 use tenure_discovery::Domain;
 
 use crate::boolean::GoBool;
+use crate::stderr;
 
 /// The options of DNS discovery.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -64,7 +65,7 @@ impl DiscoveryOptions {
         let is_trusted = |endpoint: &String| {
             let is_trusted = self.insecure_discovery || endpoint.starts_with("https://");
             if !is_trusted {
-                eprintln!("ignoring discovered insecure endpoint {endpoint:?}");
+                stderr::print_line(&format!("ignoring discovered insecure endpoint {endpoint:?}"));
             }
             is_trusted
         };

@@ -3,9 +3,9 @@
 //! `alarm defrag snapshot`, `check make-mirror`, `auth user role`. Tenure adds
 //! `top du who audit kill quota`.
 //!
-//! etcdctl's commands work with any server of the etcd v3 API. Two things differ from etcdctl: an
-//! endpoint without a listening server is reported at once instead of after the command's timeout,
-//! and errors say what to do next.
+//! etcdctl's commands work with any server of the etcd v3 API. Unlike in etcdctl, an endpoint
+//! without a listening server is reported at once instead of after the command's timeout, errors
+//! say what to do next, and output for a [terminal] is escaped.
 //!
 //! This crate does not depend on the server, so a change to the server does not rebuild it. It is
 //! compiled for size (`docs/internals/design/builds.md`).
@@ -30,7 +30,9 @@ mod quote;
 mod reading;
 pub mod registry;
 mod session;
+pub mod stderr;
 pub mod stdout;
+pub mod terminal;
 mod tls;
 mod znodes;
 
@@ -333,7 +335,7 @@ pub fn main(command: ClientCommand, restore: Restore, usage: SnapshotUsage) -> E
 
 fn report(failure: &Failure) -> ExitCode {
     if failure.message.is_some() {
-        eprintln!("{failure}");
+        stderr::print_line(&failure.to_string());
     }
     ExitCode::from(failure.exit_code)
 }

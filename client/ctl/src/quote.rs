@@ -16,7 +16,7 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
     quoted
 }
 
-fn push_escaped(quoted: &mut String, c: char) {
+pub(crate) fn push_escaped(quoted: &mut String, c: char) {
     match c {
         '"' => quoted.push_str("\\\""),
         '\\' => quoted.push_str("\\\\"),
@@ -34,7 +34,7 @@ fn push_escaped(quoted: &mut String, c: char) {
     }
 }
 
-fn push_number(quoted: &mut String, kind: char, digits: usize, number: u32) {
+pub(crate) fn push_number(quoted: &mut String, kind: char, digits: usize, number: u32) {
     write!(quoted, "\\{kind}{number:0digits$x}").expect("a String takes everything");
 }
 

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use tenure_backup::Observer;
 use tenure_kv::Kv;
 
+use crate::stderr;
+
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// An observer that prints the progress of a backup's replay at most once per `INTERVAL`, so a
@@ -22,7 +24,10 @@ impl Observer<Kv> for Progress {
     fn on_progress(&mut self, done: usize, total: usize) {
         if self.0.elapsed() >= INTERVAL {
             self.0 = Instant::now();
-            eprintln!("read {done} of {total} objects ({} %)", 100 * done / total);
+            stderr::print_line(&format!(
+                "read {done} of {total} objects ({} %)",
+                100 * done / total
+            ));
         }
     }
 }

@@ -24,6 +24,8 @@ use tenure_launcher::Member;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::stderr;
+
 /// Interval between status updates, and between restarts of dead members, while there is a leader.
 const TICK: Duration = Duration::from_secs(1);
 /// Interval between status updates, and between restarts of dead members, while there is no leader.
@@ -51,7 +53,7 @@ pub(crate) fn main(arguments: &DevArguments) -> ExitCode {
     match runtime.context("cannot start").and_then(|runtime| runtime.block_on(run(arguments))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("Error: {error:#}");
+            stderr::print_line(&format!("Error: {error:#}"));
             ExitCode::FAILURE
         }
     }

@@ -12,6 +12,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::stdout;
+
 /// Timeout for a status request. A member that exceeds it is shown as unresponsive.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The minimum interval between status lines that differ only in the revision, if the output is not
@@ -184,7 +186,8 @@ impl StatusPrinter {
     /// Prints a message that the next status line does not overwrite.
     pub(crate) fn note(&self, text: &str) {
         let start = if self.is_terminal { "\r\x1b[K" } else { "" };
-        write(&format!("{start}{text}\n"));
+        write(start);
+        stdout::print_line(text);
     }
 }
 

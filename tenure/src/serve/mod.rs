@@ -38,6 +38,8 @@ pub(crate) use backup::open_archive;
 pub(crate) use flags::ServeArguments;
 use logging::Log;
 
+use crate::stderr;
+
 /// The exit code for flags or environment variables with which the member must not be restarted.
 pub(crate) const BAD_COMMAND_LINE: u8 = 2;
 
@@ -46,7 +48,7 @@ pub(crate) fn main(arguments: &ServeArguments) -> ExitCode {
     let outputs = match arguments.log_outputs() {
         Ok(outputs) => outputs,
         Err(why) => {
-            eprintln!("{why}");
+            stderr::print_line(&why);
             return ExitCode::from(BAD_COMMAND_LINE);
         }
     };
@@ -57,7 +59,7 @@ pub(crate) fn main(arguments: &ServeArguments) -> ExitCode {
     ) {
         Ok(log) => log,
         Err(error) => {
-            eprintln!("{error:#}");
+            stderr::print_line(&format!("{error:#}"));
             return ExitCode::FAILURE;
         }
     };

@@ -14,7 +14,7 @@ use tenure_net::tls::{Tls, TlsProtocol, TlsSettings};
 use tenure_zookeeper::import::{self, Database};
 use tenure_zookeeper::{Address, Client, ClientError, Permission, Stat};
 
-use crate::stdout;
+use crate::{stderr, stdout};
 
 /// The arguments of `tenure zk`.
 #[derive(Debug, Args)]
@@ -157,7 +157,7 @@ pub(crate) fn main(arguments: &ZkArguments) -> ExitCode {
     match run(arguments).and_then(|output| Ok(stdout::write(output)?)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("Error: {error:#}");
+            stderr::print_line(&format!("Error: {error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -217,7 +217,7 @@ async fn execute(
     command: &ZkCommand,
     database: &Database,
 ) -> anyhow::Result<Vec<u8>> {
-    let line = |text: String| (text + "\n").into_bytes();
+    let line = |text: String| (stdout::one_line_text(text) + "\n").into_bytes();
     let (path, output): (_, Result<_, ClientError>) = match command {
         ZkCommand::Ls { path } => (
             path,
@@ -227,7 +227,7 @@ async fn execute(
             (path, client.get(path).await.map(|(data, _)| [&data[..], b"\n"].concat()))
         }
         ZkCommand::Stat { path } => {
-            (path, client.stat(path).await.map(|stat| line(describe(&stat))))
+            (path, client.stat(path).await.map(|stat| (describe(&stat) + "\n").into_bytes()))
         }
         ZkCommand::Create { path, data, sequential, acl } => {
             (path, client.create(path, data.as_bytes(), acl, *sequential).await.map(line))

@@ -22,7 +22,7 @@ use crate::options::Options;
 use crate::output::reports::{EndpointResponse, Health};
 use crate::output::{EndpointPrinter, MembersPrinter};
 use crate::znodes::has_znodes;
-use crate::{Failure, exit, print};
+use crate::{Failure, exit, print, stderr};
 
 /// The metadata key with which a request adds or lists read replicas.
 pub(super) const READ_REPLICA: &str = "tenure-read-replica";
@@ -84,7 +84,7 @@ pub(crate) async fn health(options: &Options, arguments: &HealthArguments) -> Re
     }
     let (output, errors) = printer.health(&responses);
     print(&output)?;
-    eprint!("{}", String::from_utf8_lossy(&errors));
+    stderr::write(&String::from_utf8_lossy(&errors));
     let is_well = responses.iter().all(|response| response.error.is_none());
     if is_well { Ok(()) } else { Err(Failure::new(exit::ERROR, "unhealthy cluster")) }
 }
@@ -131,7 +131,9 @@ pub(crate) async fn status(options: &Options, arguments: &StatusArguments) -> Re
                 responses.push(EndpointResponse { endpoint, response: response.into_inner() });
             }
             Err(error) => {
-                eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
+                stderr::print_line(&format!(
+                    "Failed to get the status of endpoint {endpoint} ({error})"
+                ));
                 last_error = Some(error);
             }
         }
@@ -154,7 +156,9 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
                 responses.push(EndpointResponse { endpoint, response: response.into_inner() });
             }
             Err(error) => {
-                eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
+                stderr::print_line(&format!(
+                    "Failed to get the hash of endpoint {endpoint} ({error})"
+                ));
                 last_error = Some(error);
             }
         }
@@ -163,9 +167,9 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
     if let Some(first) = responses.first()
         && connection::request_at(options, &first.endpoint, has_znodes).await == Ok(true)
     {
-        eprintln!(
+        stderr::print_line(
             "Note: the hash covers only the keys. The members compare their znodes themselves, and \
-             `tenure alarm list` shows a difference as CORRUPT."
+             `tenure alarm list` shows a difference as CORRUPT.",
         );
     }
     last_error.map_or(Ok(()), |error| Err(Failure::new(exit::ERROR, error)))

@@ -30,7 +30,7 @@ use crate::connection::{RetryingConnection, describe};
 use crate::operations::{NO_END, prefix_end};
 use crate::options::Options;
 use crate::reading::read_pages;
-use crate::{Failure, exit, print};
+use crate::{Failure, exit, print, stderr};
 
 /// The maximum number of keys in one transaction, well within the servers' default limit.
 const MAX_KEYS: usize = 64;
@@ -368,7 +368,7 @@ impl Writer<'_> {
 
     fn fail(&mut self, key: &[u8], reason: &str) {
         *self.counts.entry(Action::Fail).or_default() += 1;
-        eprintln!("{}: {}: {reason}", Action::Fail.text(), shell_word(key));
+        stderr::print_line(&format!("{}: {}: {reason}", Action::Fail.text(), shell_word(key)));
     }
 
     async fn finish(mut self) -> Result<(), Failure> {

@@ -12,7 +12,7 @@ use crate::connection::{self, Connection, Kind};
 use crate::operations::{DelArguments, GetArguments, PutArguments};
 use crate::options::Options;
 use crate::output::KvPrinter;
-use crate::{Failure, exit, print, quote};
+use crate::{Failure, exit, print, quote, stderr};
 
 /// The delay before `del a b` deletes a range, which lets the user cancel the command, as in
 /// etcdctl.
@@ -105,11 +105,11 @@ pub(crate) async fn del(options: &Options, arguments: DelArguments) -> Result<()
     if is_surprising {
         let first = quote::quote(&request.key);
         let end = quote::quote(&request.range_end);
-        eprintln!(
+        stderr::print_line(&format!(
             "Warning: Keys between {first} and {end} will be deleted. \
              Please interrupt the command within next 2 seconds to cancel. \
              You can provide `--range` flag to avoid the delay."
-        );
+        ));
         tokio::time::sleep(RANGE_DELETE_DELAY).await;
     }
     let call = async |channel| client(options, channel).delete_range(request.clone()).await;

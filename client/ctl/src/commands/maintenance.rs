@@ -13,7 +13,7 @@ use crate::commands::cluster::endpoints;
 use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::output::ChangePrinter;
-use crate::{Failure, exit, print};
+use crate::{Failure, exit, print, stderr};
 
 /// Arguments of `defrag`.
 #[derive(Clone, Debug, clap::Args)]
@@ -94,7 +94,9 @@ pub(crate) async fn defragment(
                 )?;
             }
             Err(error) => {
-                eprintln!("Failed to defragment etcd member[{endpoint}]. ({error})");
+                stderr::print_line(&format!(
+                    "Failed to defragment etcd member[{endpoint}]. ({error})"
+                ));
                 has_failed = true;
             }
         }

@@ -22,7 +22,7 @@ use crate::operations::key_range;
 use crate::options::Options;
 use crate::reading::{read_pages, transactions};
 use crate::znodes::has_znodes;
-use crate::{Failure, exit, print};
+use crate::{Failure, exit, print, stderr};
 
 /// The maximum number of keys in one page of the initial copy.
 const MAX_PAGE_KEYS: i64 = 1000;
@@ -116,7 +116,9 @@ pub(crate) async fn make_mirror(
     };
     // If the source is unavailable, the copy reports that.
     if connection::request(options, Kind::Read, has_znodes).await.unwrap_or(false) {
-        eprintln!("Warning: the source has znodes, which are not mirrored. A snapshot has them.");
+        stderr::print_line(
+            "Warning: the source has znodes, which are not mirrored. A snapshot has them.",
+        );
     }
     let copy = async {
         let start = if arguments.rev > 1 {

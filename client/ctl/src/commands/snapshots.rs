@@ -20,7 +20,7 @@ use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::output::SnapshotPrinter;
 use crate::output::reports::SnapshotStatus;
-use crate::{Failure, exit, print};
+use crate::{Failure, exit, print, stderr};
 
 /// Arguments of `snapshot save`.
 #[derive(Clone, Debug, clap::Args)]
@@ -87,7 +87,7 @@ fn keep_other_cluster(path: &Path, cluster_id: u64) -> io::Result<()> {
             kept.as_mut_os_string().push("-again");
         }
         fs::rename(path, &kept)?;
-        eprintln!("Kept the snapshot of another cluster as {}", kept.display());
+        stderr::print_line(&format!("Kept the snapshot of another cluster as {}", kept.display()));
     }
     fs::write(record, format!("{cluster_id:x}\n"))
 }
@@ -131,7 +131,9 @@ pub(crate) fn status(options: &Options, arguments: &StatusArguments) -> Result<(
     let file = File::open(path).map_err(|error| cannot(error.to_string()))?;
     let (status, znodes) = status_of(&file).map_err(cannot)?;
     if znodes > 0 {
-        eprintln!("Note: besides its keys, the snapshot has {znodes} znodes, which etcd ignores.");
+        stderr::print_line(&format!(
+            "Note: besides its keys, the snapshot has {znodes} znodes, which etcd ignores."
+        ));
     }
     print(&printer.status(&status))
 }

@@ -13,6 +13,7 @@ use crate::operations::key_range;
 use crate::options::Options;
 use crate::output::{UserPrinter, range};
 use crate::prompt::{ask, read_line};
+use crate::stdout::one_line_text;
 use crate::{Failure, exit, print};
 
 /// Arguments of commands that take none.
@@ -216,7 +217,7 @@ pub(crate) async fn get(options: &Options, arguments: &GetArguments) -> Result<(
     if !arguments.detail {
         return print(&printer.user(user.header.as_ref(), name, &user.roles));
     }
-    print(format!("User: {name}\n").as_bytes())?;
+    print(format!("User: {}\n", one_line_text(name)).as_bytes())?;
     for role in user.roles {
         print(b"\n")?;
         role_get(options, &RoleArguments { role }).await?;

@@ -13,7 +13,7 @@ use crate::arguments::plain_options;
 use crate::commands::txn::split_words;
 use crate::commands::watch::{self as one, WatchArguments};
 use crate::options::Options;
-use crate::{Failure, exit};
+use crate::{Failure, exit, stderr};
 
 /// The words after `watch`.
 #[derive(Parser)]
@@ -34,8 +34,12 @@ pub(crate) async fn watch_lines(options: &Options) -> Result<(), Failure> {
             match words.first().and_then(|word| word.to_str()) {
                 Some("watch") => begin(&options, words, asked.clone())?,
                 Some("progress") => progress.send_replace(()),
-                Some(_) => eprintln!("Invalid command {line} (only support watch)"),
-                None => eprintln!("Invalid command: {line} (watch and progress supported)"),
+                Some(_) => {
+                    stderr::print_line(&format!("Invalid command {line} (only support watch)"));
+                }
+                None => stderr::print_line(&format!(
+                    "Invalid command: {line} (watch and progress supported)"
+                )),
             }
         }
         Err(Failure::new(exit::INVALID_INPUT, "error reading watch request line: EOF"))
@@ -54,13 +58,13 @@ fn begin(
             |error| Failure::new(exit::BAD_ARGUMENTS, error.render().to_string().trim_end()),
         )?;
     if !arguments.names_a_key() {
-        eprintln!("Invalid command watch (command type or key is not provided)");
+        stderr::print_line("Invalid command watch (command type or key is not provided)");
         return Ok(());
     }
     let options = Rc::clone(options);
     spawn_local(async move {
         if let Err(failure) = one::watch(&options, arguments, Some(asked)).await {
-            eprintln!("{failure}");
+            stderr::print_line(&failure.to_string());
         }
     });
     Ok(())

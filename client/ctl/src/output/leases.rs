@@ -9,6 +9,7 @@ use tenure_api::pb::etcdserverpb::{
 
 use super::{Format, fields, json};
 use crate::options::Options;
+use crate::stdout::one_line;
 use crate::{Failure, exit};
 
 /// The output formats that the lease commands support.
@@ -93,7 +94,7 @@ impl LeasePrinter {
                         .into_bytes();
                 if with_keys {
                     line.extend_from_slice(b", attached keys([");
-                    line.extend_from_slice(&keys.join(&b' '));
+                    line.extend_from_slice(&one_line(&keys.join(&b' ')));
                     line.extend_from_slice(b"])");
                 }
                 line.push(b'\n');

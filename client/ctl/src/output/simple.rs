@@ -10,6 +10,7 @@ use tenure_api::pb::mvccpb::{Event, KeyValue};
 
 use crate::duration::text;
 use crate::output::reports::Health;
+use crate::stdout::one_line;
 
 /// A builder of output in the format `simple`. The output is bytes, because keys and values need
 /// not be UTF-8.
@@ -72,7 +73,8 @@ impl Writer {
     fn pairs<'a>(&mut self, pairs: impl IntoIterator<Item = &'a KeyValue>) {
         for pair in pairs {
             if !self.values_only {
-                self.bytes_line(&pair.key);
+                let key = if self.hex { pair.key[..].into() } else { one_line(&pair.key) };
+                self.bytes_line(&key);
             }
             self.bytes_line(&pair.value);
         }

@@ -5,6 +5,7 @@ use tenure_api::priority::Priorities;
 
 use crate::duration;
 use crate::output::reports::{EndpointResponse, Health};
+use crate::stdout::one_line_text;
 
 pub(super) const STATUS_HEADER: [&str; 16] = [
     "ENDPOINT",
@@ -95,9 +96,9 @@ pub(super) fn member_rows(response: &MemberListResponse) -> Vec<[String; 6]> {
         [
             format!("{:x}", member.id),
             if member.name.is_empty() { "unstarted" } else { "started" }.to_owned(),
-            member.name.clone(),
-            member.peer_urls.join(","),
-            member.client_urls.join(","),
+            one_line_text(&member.name),
+            one_line_text(member.peer_urls.join(",")),
+            one_line_text(member.client_urls.join(",")),
             member.is_learner.to_string(),
         ]
     });

@@ -10,6 +10,7 @@ use tenure_api::pb::etcdserverpb::{AuthRoleGetResponse, AuthStatusResponse, Resp
 use super::{Format, json};
 use crate::operations::prefix_end;
 use crate::options::Options;
+use crate::stdout::one_line_text;
 use crate::{Failure, exit};
 
 /// The `range_end` of a range that has no upper bound.
@@ -35,11 +36,7 @@ impl UserPrinter {
 
     /// Formats the response to a successful change: its header as JSON, or else the message `text`.
     pub(crate) fn done(self, header: Option<&ResponseHeader>, text: &str) -> Vec<u8> {
-        if self.is_json {
-            json::line(&json::header(header))
-        } else {
-            format!("{text}\n").into_bytes()
-        }
+        if self.is_json { json::line(&json::header(header)) } else { line(text) }
     }
 
     /// Formats the names of all users or all roles. `kind` is the name of the JSON field.
@@ -52,7 +49,7 @@ impl UserPrinter {
         if self.is_json {
             return json::line(&json::names(header, kind, names));
         }
-        names.iter().flat_map(|name| format!("{name}\n").into_bytes()).collect()
+        names.iter().flat_map(|name| line(name)).collect()
     }
 
     /// Formats a user and the user's roles.
@@ -67,7 +64,7 @@ impl UserPrinter {
         }
         let roles: Vec<&str> =
             iter::once("Roles:").chain(roles.iter().map(String::as_str)).collect();
-        format!("User: {name}\n{}\n", roles.join(" ")).into_bytes()
+        [line(&format!("User: {name}")), line(&roles.join(" "))].concat()
     }
 
     /// Formats a role and its permissions. The simple format lists the readable ranges first, and
@@ -76,7 +73,7 @@ impl UserPrinter {
         if self.is_json {
             return json::line(&json::role(response));
         }
-        let mut text = format!("Role {name}\n");
+        let mut text = format!("Role {}\n", one_line_text(name));
         for (title, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
             writeln!(text, "{title}").expect("a String takes everything");
             let is_so = |permission: &&Permission| {
@@ -85,7 +82,7 @@ impl UserPrinter {
             for permission in response.perm.iter().filter(is_so) {
                 let Permission { key, range_end, .. } = permission;
                 let prefix =
-                    String::from_utf8_lossy(if prefix_end(key) == range_end { key } else { b"" });
+                    one_line_text(if prefix_end(key) == range_end { &key[..] } else { b"" });
                 let prefix =
                     if prefix.is_empty() { String::new() } else { format!(" (prefix {prefix})") };
                 writeln!(text, "\t{}{prefix}", range(key, range_end))
@@ -104,9 +101,13 @@ impl UserPrinter {
     }
 }
 
+fn line(text: &str) -> Vec<u8> {
+    (one_line_text(text) + "\n").into_bytes()
+}
+
 /// Formats a key or a range of keys as etcdctl does.
 pub(crate) fn range(key: &[u8], range_end: &[u8]) -> String {
-    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let text = one_line_text;
     if range_end.is_empty() {
         return text(key);
     }

@@ -14,7 +14,7 @@ use tenure_usage::{escape, unescape};
 
 use super::report::{Cell, Report, Row};
 use crate::options::Options;
-use crate::{Failure, exit};
+use crate::{Failure, exit, stderr};
 
 const MAX_LISTED_GAPS: u64 = 10;
 const DELETIONS: [&str; 3] = ["DeleteRange", "Unlock", "delete"];
@@ -185,7 +185,10 @@ pub(crate) fn audit(options: &Options, arguments: &AuditArguments) -> Result<(),
     let mut gaps = 0_u64;
     arguments.for_each_line(|mut line| {
         if line["call"] == "AuditGap" && gaps < MAX_LISTED_GAPS {
-            eprintln!("Member {} has lost lines before {}.", line["member"], line["time"]);
+            stderr::print_line(&format!(
+                "Member {} has lost lines before {}.",
+                line["member"], line["time"]
+            ));
         }
         gaps += u64::from(!line.is_object() || line["call"] == "AuditGap");
         periods.add(&line);
@@ -198,7 +201,9 @@ pub(crate) fn audit(options: &Options, arguments: &AuditArguments) -> Result<(),
         listing.add(line, arguments.limit.max(1));
     })?;
     if gaps > 0 {
-        eprintln!("The files have {gaps} gaps or unreadable lines, so writes may be missing.");
+        stderr::print_line(&format!(
+            "The files have {gaps} gaps or unreadable lines, so writes may be missing."
+        ));
     }
     let (mut found, omitted) = listing.finish();
     if found.is_empty() {

@@ -23,7 +23,7 @@ use crate::connection::{self, Kind, with_deadline};
 use crate::operations::key_range;
 use crate::options::Options;
 use crate::reading::read_pages;
-use crate::{Failure, exit};
+use crate::{Failure, exit, stderr};
 
 /// The minimum timeout of a request, because it scans the whole state at a low priority.
 const MIN_TIMEOUT: Duration = Duration::from_mins(1);
@@ -124,7 +124,7 @@ fn row(prefix: &[u8], entry: &UsageEntry, is_of_znodes: bool) -> Row {
 
 /// Computes the report through etcd's API, which reveals the size of a value only by sending it.
 async fn scan_etcd(options: &Options, arguments: &DuArguments) -> Result<UsageResponse, Failure> {
-    eprintln!("This server is not Tenure, so all keys and their history are being read.");
+    stderr::print_line("This server is not Tenure, so all keys and their history are being read.");
     let mut tree = UsageTree::new(Query {
         prefix: arguments.prefix.as_encoded_bytes().to_vec(),
         separator: arguments.separator,

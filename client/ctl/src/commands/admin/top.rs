@@ -9,8 +9,9 @@ use tenure_usage::{escape, shell_word};
 
 use super::members::{Admin, Responses, ask_all};
 use super::report::{Cell, Report, Row};
-use crate::Failure;
 use crate::options::Options;
+use crate::stdout::one_line_text;
+use crate::{Failure, stderr};
 
 /// The maximum number of clients that the warning about coarse rows names.
 const MAX_NAMED_CLIENTS: usize = 3;
@@ -193,7 +194,8 @@ pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(
     let members: Vec<&str> = received.iter().map(|(name, _)| name.as_str()).collect();
     let shown = shell_word(prefix);
     let scope = if prefix.is_empty() { String::new() } else { format!(" on {shown}") };
-    report.say(format!("The load{scope} in the last {window_s} s, at {}:", members.join(", ")));
+    let at = one_line_text(members.join(", "));
+    report.say(format!("The load{scope} in the last {window_s} s, at {at}:"));
     report.field("prefix", escape(prefix));
     report.field("window_seconds", window_s);
     report.field("members", members);
@@ -224,7 +226,7 @@ pub(crate) async fn top(options: &Options, arguments: &TopArguments) -> Result<(
     let warning = coarseness_warning(rows, prefix);
     report.field("is_coarse", warning.is_some());
     if let Some(warning) = warning {
-        eprintln!("{warning}");
+        stderr::print_line(&warning);
     }
     report.print().and(completeness)
 }

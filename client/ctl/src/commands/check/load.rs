@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, stderr};
+use std::io::{IsTerminal, Write, stderr};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -194,7 +194,7 @@ impl Running {
         spawn_local(async move {
             while stderr().is_terminal() {
                 let (done, all) = self.turns.progress();
-                eprint!("\r{done} / {all}\r");
+                let _ = write!(stderr(), "\r{done} / {all}\r");
                 sleep(SHOW_INTERVAL).await;
             }
         })

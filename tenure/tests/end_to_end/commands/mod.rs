@@ -1,5 +1,9 @@
 //! The client commands of the binary, run against real members.
 
+// These tests need Linux's `/proc`, and programs of util-linux.
+#[cfg(target_os = "linux")]
+mod terminal;
+
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Output, Stdio};
 
