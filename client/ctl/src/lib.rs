@@ -33,6 +33,7 @@ mod session;
 pub mod stderr;
 pub mod stdout;
 pub mod terminal;
+pub mod text_file;
 mod tls;
 mod znodes;
 

@@ -12,7 +12,7 @@ use crate::boolean::GoBool;
 use crate::discovery::DiscoveryOptions;
 use crate::prompt;
 use crate::tls::TlsOptions;
-use crate::{Failure, duration};
+use crate::{Failure, duration, stderr, text_file};
 
 /// The id of each option, and the environment variables that can set it. Tenure's variable takes
 /// precedence over etcdctl's.
@@ -151,7 +151,7 @@ impl Options {
     /// Prints a line to standard error if `--debug` is set.
     pub(crate) fn trace(&self, line: std::fmt::Arguments<'_>) {
         if self.debug {
-            eprintln!("debug: {line}");
+            stderr::print_line(&format!("debug: {line}"));
         }
     }
 
@@ -179,7 +179,7 @@ pub fn with_environment(definition: Command) -> Command {
 }
 
 fn read_password(path: &str) -> std::io::Result<String> {
-    Ok(std::fs::read_to_string(path)?.trim_end_matches(['\r', '\n']).to_owned())
+    Ok(text_file::read(path)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Returns the lines with which `--debug` lists the options of a parsed client command, or none

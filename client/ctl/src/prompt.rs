@@ -1,8 +1,8 @@
 //! Reads passwords from the terminal or from standard input.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal};
 
-use crate::{Failure, exit};
+use crate::{Failure, exit, stderr, text_file};
 
 /// Prompts for a password, which is not echoed on a terminal.
 pub(crate) fn ask(question: &str) -> Result<String, Failure> {
@@ -10,8 +10,7 @@ pub(crate) fn ask(question: &str) -> Result<String, Failure> {
     let cannot = |error: io::Error| {
         Failure::new(exit::ERROR, format!("cannot ask for the password: {error}"))
     };
-    eprint!("{question}");
-    io::stderr().flush().map_err(cannot)?;
+    stderr::write(question);
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return read_line();
@@ -22,13 +21,13 @@ pub(crate) fn ask(question: &str) -> Result<String, Failure> {
     tcsetattr(&stdin, OptionalActions::Flush, &hidden).map_err(|error| cannot(error.into()))?;
     let line = read_line();
     tcsetattr(&stdin, OptionalActions::Flush, &shown).map_err(|error| cannot(error.into()))?;
-    eprintln!();
+    stderr::write("\n");
     line
 }
 
 pub(crate) fn read_line() -> Result<String, Failure> {
-    let mut line = String::new();
+    let mut line = Vec::new();
     let cannot = |error| Failure::new(exit::ERROR, format!("cannot read the password: {error}"));
-    io::stdin().lock().read_line(&mut line).map_err(cannot)?;
-    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+    io::stdin().lock().read_until(b'\n', &mut line).map_err(cannot)?;
+    Ok(text_file::decode(&line).map_err(cannot)?.trim_end_matches(['\r', '\n']).to_owned())
 }

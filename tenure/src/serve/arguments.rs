@@ -11,11 +11,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::fs;
 use std::path::Path;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, Command};
+use tenure_ctl::text_file;
 use tenure_migrate::Layout;
 
 use super::config_file::{self, Settings};
@@ -223,7 +223,7 @@ impl Parser<'_> {
                 ignored.join(", ")
             ));
         }
-        let text = fs::read_to_string(path).map_err(|error| error.to_string());
+        let text = text_file::read(path).map_err(|error| error.to_string());
         let is_flag = |name: &str| !matches!(self.support(name), FlagSupport::Unknown);
         let settings = text.and_then(|text| config_file::read(&text, &is_flag));
         let Settings { flags, mut ignored } =

@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use anyhow::anyhow;
 use clap::Args;
+use tenure_ctl::text_file;
 use tenure_server::Config;
 use tenure_supervisor::{
     Declaration, DeclaredMember, LocalFuture, Platform, Recovery, RecoverySource, StatefulSet,
@@ -88,8 +89,8 @@ impl Platform for RealPlatform {
         match &self.source {
             Source::StatefulSet(set) => Box::pin(set.read()),
             Source::File(path) => Box::pin(async move {
-                let json = std::fs::read(path).map_err(|error| error.to_string());
-                let declaration = json.and_then(|json| Declaration::from_json(&json));
+                let json = text_file::read(path).map_err(|error| error.to_string());
+                let declaration = json.and_then(|json| Declaration::from_json(json.as_bytes()));
                 declaration.map_err(|why| format!("{}: {why}", path.display()))
             }),
         }

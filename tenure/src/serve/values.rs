@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::str::FromStr;
 use std::time::Duration;
 
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
+use tenure_ctl::text_file;
 use tenure_server::{AutoCompaction, RootPassword, Url};
 
 /// The value of `--auto-compaction-retention`, whose meaning depends on `--auto-compaction-mode`.
@@ -92,7 +93,9 @@ impl FromStr for Urls {
 /// Reads the password from the file that `--root-password-file` names.
 pub(super) fn root_password(path: &str) -> Result<RootPassword, String> {
     const MAX_FILE_BYTES: u64 = 1024;
-    let text = File::open(path).and_then(|file| io::read_to_string(file.take(MAX_FILE_BYTES)));
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
+    let text = read.and_then(|_| text_file::decode(&bytes));
     Ok(text.map_err(|error| error.to_string())?.parse()?)
 }
 

@@ -30,7 +30,7 @@ pub(super) enum Value {
 
 /// Parses the first YAML document in `text`.
 pub(super) fn parse(text: &str) -> Result<Value, String> {
-    let parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let parser = Parser::new_from_str(text);
     let mut loader = Loader { parser, anchors: BTreeMap::new(), deepest: 0 };
     Ok(loader.node(0)?.unwrap_or(Value::Null))
 }
@@ -164,7 +164,6 @@ mod tests {
             ("4.294967296e+09", Value::Float(4_294_967_296.0)),
             ("1.2.3", Value::Text("1.2.3".into())),
             ("-inf", Value::Text("-inf".into())),
-            ("\u{feff}~", Value::Null),
             ("# nothing", Value::Null),
             ("1\n---\n[", Value::Integer(1)),
         ] {

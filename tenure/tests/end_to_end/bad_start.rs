@@ -7,6 +7,7 @@ use tenure_launcher::free_ports;
 
 use crate::cluster::Cluster;
 use crate::process::tenure;
+use crate::root_password::utf16;
 
 /// Runs `serve` with invalid flags, asserts exit code 2, and returns its standard error.
 fn refused(flags: &[&str], environment: &[(&str, &str)]) -> String {
@@ -217,6 +218,21 @@ async fn the_environment_configures_a_member() {
     cluster.members[0]
         .await_log("WARN --max-wals is a setting of etcd that has no effect here")
         .await;
+}
+
+#[test]
+fn a_configuration_file_is_decoded_by_its_byte_order_mark() {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let flags = ["--config-file", file.path().to_str().expect("text")];
+    // The complaint about the value shows that the file was understood.
+    let text = "listen-peer-urls: nowhere\r\n";
+    for bytes in [utf16(text), format!("\u{feff}{text}").into_bytes()] {
+        std::fs::write(&file, bytes).expect("a write");
+        let said = refused(&flags, &[]);
+        assert!(said.contains("nowhere"), "{said}");
+    }
+    std::fs::write(&file, b"name: caf\xe9\n").expect("a write");
+    assert!(refused(&flags, &[]).contains("save it as UTF-8"));
 }
 
 #[test]

@@ -137,6 +137,29 @@ async fn the_file_has_one_line_whose_end_is_dropped() {
     root_token(cluster.members[0].client_port).await;
 }
 
+#[tokio::test]
+async fn a_byte_order_mark_is_no_part_of_a_password() {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let path = file.path().to_str().expect("text");
+    let flag = format!("--root-password-file={path}");
+    let mut cluster = Cluster::new(1, &[FLAGS[0], FLAGS[1], &flag]);
+    std::fs::write(&file, "\u{feff}secret\r\n").expect("a write");
+    cluster.launch(0);
+    cluster.members[0].await_log("ready to serve client requests").await;
+    let port = cluster.members[0].client_port;
+    root_token(port).await;
+
+    std::fs::write(&file, utf16("secret\r\n")).expect("a write");
+    let add = ["user", "add", "ann", "--interactive=false", "--user=root", "--password-file", path];
+    tenure_at(&cluster.endpoints(), &add, "\u{feff}pä\r\n");
+    sign_in(port, "ann", "pä").await.expect("a token");
+}
+
+/// Encodes `text` as the `>` of Windows PowerShell does.
+pub(crate) fn utf16(text: &str) -> Vec<u8> {
+    "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect()
+}
+
 /// Runs the commands of "A lost root password" in docs/operate/security.md.
 #[tokio::test]
 async fn a_lost_password_is_replaced_as_documented() {
