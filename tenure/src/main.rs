@@ -17,10 +17,11 @@ mod serve;
 mod workbench;
 mod zk;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use cli::Command;
-use tenure_ctl::{stderr, stdout};
+use tenure_ctl::{job, stderr, stdout};
 
 /// The global allocator. Memory of all sizes is allocated on one thread and freed on another, which
 /// mimalloc handles well.
@@ -28,7 +29,13 @@ use tenure_ctl::{stderr, stdout};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let command = match cli::parse(std::env::args_os()) {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    if let [_, flag, command @ ..] = &words[..]
+        && flag == job::GUARD_FLAG
+    {
+        return job::run_guard(command);
+    }
+    let command = match cli::parse(words) {
         Ok(command) => command,
         Err(exit_code) => return exit_code,
     };

@@ -5,7 +5,7 @@
 //!
 //! etcdctl's commands work with any server of the etcd v3 API. Unlike in etcdctl, an endpoint
 //! without a listening server is reported at once instead of after the command's timeout, errors
-//! say what to do next, and output for a [terminal] is escaped.
+//! say what to do next, a user's command runs as a [job], and output for a [terminal] is escaped.
 //!
 //! This crate does not depend on the server, so a change to the server does not rebuild it. It is
 //! compiled for size (`docs/internals/design/builds.md`).
@@ -22,6 +22,7 @@ mod destination;
 pub mod dial;
 mod discovery;
 pub mod duration;
+pub mod job;
 mod operations;
 pub mod options;
 mod output;

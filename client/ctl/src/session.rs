@@ -1,33 +1,54 @@
 //! A lease that is renewed for as long as a command runs.
 
+use std::io;
+use std::pin::pin;
+use std::process::ExitStatus;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::commands::leases::{renew, renewal_interval};
 use crate::connection::{self, Kind, RETRY_PAUSE};
+use crate::job::{Deadline, Job};
 use crate::options::Options;
 use crate::{Failure, exit};
+
+/// The part of the TTL after which a lease that was not renewed is given up. A job gets SIGTERM.
+const TERMINATE_AFTER: f64 = 0.8;
+/// The part of the TTL after which a job gets SIGKILL. The rest is a margin, for the processes to
+/// exit and for clocks that run at different rates.
+const KILL_AFTER: f64 = 0.9;
 
 /// The lease that `lock` and `elect` attach their keys to.
 pub(super) struct Session<'a> {
     options: &'a Options,
     pub(super) lease: i64,
-    ttl_s: i64,
-    /// The time at which the grant request was sent. The lease lasts at least its TTL from this
-    /// time, because the cluster started counting later.
-    requested_at: Instant,
+    latest: watch::Sender<Renewal>,
 }
 
-/// The outcome of an operation that ran within a session.
-pub(super) enum End<T> {
-    /// The operation completed with this result.
-    Done(T),
-    /// The operation was interrupted by SIGINT or SIGTERM.
-    Signal,
+/// The cluster's response to the grant or a renewal of the lease.
+#[derive(Clone, Copy)]
+struct Renewal {
+    /// The time at which the request was sent. The lease lasts at least its TTL from this time,
+    /// because the cluster started counting later.
+    asked: Instant,
+    /// The TTL, which is not positive if the lease has expired or was revoked.
+    ttl_s: i64,
+}
+
+impl Renewal {
+    fn deadline(self) -> Deadline {
+        let ttl = Duration::from_secs(self.ttl_s.try_into().unwrap_or(0));
+        Deadline {
+            terminate_at: self.asked + ttl.mul_f64(TERMINATE_AFTER),
+            kill_at: self.asked + ttl.mul_f64(KILL_AFTER),
+        }
+    }
 }
 
 /// Waits for SIGINT or SIGTERM.
@@ -41,6 +62,11 @@ pub(super) async fn signaled() -> Result<(), Failure> {
     }
 }
 
+/// Returns the failure of a command that has given up its lease.
+pub(super) fn expiry() -> Failure {
+    Failure::new(exit::ERROR, "session expired")
+}
+
 impl Session<'_> {
     pub(super) async fn begin(options: &Options, ttl_s: i64) -> Result<Session<'_>, Failure> {
         let request = LeaseGrantRequest { ttl: ttl_s, id: 0 };
@@ -49,48 +75,76 @@ impl Session<'_> {
             Ok((asked, LeaseClient::new(channel).lease_grant(request).await?.into_inner()))
         };
         let (asked, granted) = connection::request(options, Kind::Write, grant).await?;
-        Ok(Session { options, lease: granted.id, ttl_s: granted.ttl, requested_at: asked })
+        let latest = watch::Sender::new(Renewal { asked, ttl_s: granted.ttl });
+        Ok(Session { options, lease: granted.id, latest })
     }
 
-    /// Runs `action` while renewing the lease, and then revokes the lease, which deletes all keys
-    /// attached to it. Returns the outcome of the action, and the result of the revocation.
+    /// Runs `action` while renewing the lease. Returns its result, or `None` after SIGINT or
+    /// SIGTERM. In that case, and if the action fails, the lease has been revoked.
     ///
-    /// The action is cancelled, and fails, when the lease has expired or may have expired: from
-    /// then on other processes can acquire its locks.
+    /// The action is cancelled, and fails, before the lease can expire: from then on other
+    /// processes can acquire its locks.
     pub(super) async fn during<T>(
-        self,
+        &self,
         action: impl Future<Output = Result<T, Failure>>,
-    ) -> (Result<End<T>, Failure>, Result<(), Failure>) {
-        let ended = tokio::select! {
-            done = action => done.map(End::Done),
-            signaled = signaled() => signaled.map(|()| End::Signal),
+    ) -> Result<Option<T>, Failure> {
+        let interrupted = tokio::select! {
+            // A signal must not be lost because the action completes at the same time.
+            biased;
+            signaled = signaled() => signaled,
             // The lease is not revoked: it expires by itself, and the cluster may be unreachable.
-            () = self.expired() => {
-                return (Err(Failure::new(exit::ERROR, "session expired")), Ok(()));
-            }
+            () = self.keep_alive() => return Err(expiry()),
+            done = action => match done {
+                Ok(result) => return Ok(Some(result)),
+                Err(failure) => Err(failure),
+            },
         };
-        (ended, self.end().await)
+        interrupted.and(self.end().await).map(|()| None)
     }
 
-    /// Renews the lease periodically. Returns when the lease has expired, or may have expired
-    /// because no renewal has succeeded for a whole TTL.
-    async fn expired(&self) {
-        let mut ends = self.requested_at + self.ttl();
+    /// Returns the deadline with which a job under this lease must be started.
+    pub(super) fn deadline(&self) -> Deadline {
+        self.latest.borrow().deadline()
+    }
+
+    /// Renews the lease until `job` has ended, and ends the job on SIGINT or SIGTERM. Returns the
+    /// command's exit status, or `None` if it was ended because the lease was about to expire.
+    pub(super) async fn await_job(&self, mut job: Job) -> io::Result<Option<ExitStatus>> {
+        let mut latest = self.latest.subscribe();
+        let mut renewals = pin!(self.keep_alive().fuse());
+        let mut signaled = pin!(signaled().fuse());
         loop {
-            sleep_until((Instant::now() + renewal_interval(self.ttl_s)).min(ends)).await;
-            match timeout_at(ends, self.renewed(ends)).await {
-                Ok(Some(later)) => ends = later,
-                Ok(None) | Err(_) => return,
+            tokio::select! {
+                outcome = job.wait() => {
+                    return outcome.map(|outcome| (!outcome.is_overdue).then_some(outcome.status));
+                }
+                _ = latest.changed() => job.set_deadline(self.deadline()),
+                _ = &mut signaled => job.terminate(),
+                // The last deadline ends the job.
+                () = &mut renewals => {}
             }
         }
     }
 
-    /// Renews the lease at the first endpoint that responds. Returns the new expiry time, counted
-    /// from when the renewal was sent, or `None` if the lease has already expired.
+    /// Renews the lease periodically. Returns once its deadline has passed.
+    async fn keep_alive(&self) {
+        loop {
+            let latest = *self.latest.borrow();
+            let ends = latest.deadline().terminate_at;
+            sleep_until(latest.asked + renewal_interval(latest.ttl_s)).await;
+            if ends <= Instant::now() {
+                return;
+            }
+            let Ok(Some(renewal)) = timeout_at(ends, self.renew(ends)).await else { return };
+            self.latest.send_replace(renewal);
+        }
+    }
+
+    /// Renews the lease at the first endpoint that responds.
     ///
     /// The time until `ends` is divided among the endpoints, so that an endpoint that hangs cannot
     /// use all of it.
-    async fn renewed(&self, ends: Instant) -> Option<Instant> {
+    async fn renew(&self, ends: Instant) -> Option<Renewal> {
         let endpoints = self.options.endpoints().ok()?;
         loop {
             for (endpoint, others) in endpoints.iter().zip((0..endpoints.len() as u32).rev()) {
@@ -99,18 +153,15 @@ impl Session<'_> {
                 let renew = async |connection| renew(connection, self.lease).await;
                 let renewal = connection::request_at(self.options, endpoint, renew);
                 if let Ok(Ok(renewed)) = timeout(share, renewal).await {
-                    return (renewed.ttl > 0).then(|| asked + self.ttl());
+                    return Some(Renewal { asked, ttl_s: renewed.ttl });
                 }
             }
             sleep(RETRY_PAUSE).await;
         }
     }
 
-    fn ttl(&self) -> Duration {
-        Duration::from_secs(self.ttl_s.unsigned_abs())
-    }
-
-    async fn end(self) -> Result<(), Failure> {
+    /// Revokes the lease, which deletes all keys attached to it.
+    pub(super) async fn end(&self) -> Result<(), Failure> {
         let request = LeaseRevokeRequest { id: self.lease };
         let revoke = async |channel| LeaseClient::new(channel).lease_revoke(request).await;
         connection::request(self.options, Kind::Write, revoke).await.map(drop)

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use tenure_ctl::job::{Job, Outcome, Role};
 use tenure_zookeeper::Client;
 use tenure_zookeeper::import::{Database, Migration, ServerFiles};
 use tenure_zookeeper::site::ZooCfg;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
-use crate::stdout;
+use crate::{stderr, stdout};
 
 /// The time that the dry run allows for the last requests of the import, and for the ports to open.
 const HAND_OVER_TIME: Duration = Duration::from_millis(500);
@@ -60,7 +61,7 @@ pub(super) async fn run(
     if (arguments.dry_run || arguments.cutover_command.is_some())
         && let Some(warning) = migration.check_probes().await
     {
-        eprintln!("Warning: {warning}");
+        stderr::print_line(&format!("Warning: {warning}"));
     }
     if arguments.dry_run {
         return rehearse(&mut migration);
@@ -91,11 +92,14 @@ async fn take_over(
     let printed = migration.database().warnings.clone();
     stdout::print_line("imported the tree ahead; cutting over");
     let started = Instant::now();
+    let mut cutover = None;
     let read = async {
         if let Some(command) = command {
-            let mut shell = tokio::process::Command::new("sh");
-            shell.args(["-c", command]).kill_on_drop(true);
-            let status = migration.stop_zookeeper(async { shell.status().await }).await?;
+            let start = async {
+                let job = Job::start(Role::Task, &["sh", "-c", command], Vec::new(), None)?;
+                cutover.insert(job).wait().await
+            };
+            let Outcome { status, .. } = migration.stop_zookeeper(start).await?;
             ensure!(status.success(), "the cutover command has failed ({status})");
         }
         let stopped = started.elapsed();
@@ -109,14 +113,18 @@ async fn take_over(
             error = interruption => Err(error),
         }
     };
-    let (migration, stopped) = client
-        .keep_alive(read)
-        .await
+    let read = client.keep_alive(read).await;
+    // An interrupted command must not go on to stop a ZooKeeper that the user starts again.
+    if let Some(job) = &mut cutover {
+        job.terminate();
+        job.wait().await.context("the import is undone, but the cutover command has failed")?;
+    }
+    let (migration, stopped) = read
         .unwrap_or_else(|it| Err(it.into()))
         .context("the import is undone; ZooKeeper can be started again")?;
     let database = migration.database();
     for warning in database.warnings.iter().filter(|warning| !printed.contains(warning)) {
-        eprintln!("Warning: {warning}");
+        stderr::print_line(&format!("Warning: {warning}"));
     }
     migration.hand_over(client).await?;
     stdout::print_line(&format!(
@@ -177,7 +185,7 @@ fn rehearse(migration: &mut Migration) -> anyhow::Result<()> {
 /// Prints what was read from ZooKeeper's files.
 pub(super) fn report(database: &Database) {
     for warning in &database.warnings {
-        eprintln!("Warning: {warning}");
+        stderr::print_line(&format!("Warning: {warning}"));
     }
     let digest = if database.is_verified {
         "ZooKeeper's digest matches"

@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::future::pending;
 use std::os::unix::ffi::OsStringExt;
-use std::process::ExitStatus;
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::{RangeRequest, RangeResponse};
+use tenure_api::pb::mvccpb::KeyValue;
 use tenure_api::pb::v3electionpb::election_client::ElectionClient;
 use tenure_api::pb::v3electionpb::{CampaignRequest, LeaderRequest};
 use tenure_api::pb::v3lockpb::LockRequest;
@@ -15,9 +15,10 @@ use tonic::Status;
 
 use crate::commands::kv::client;
 use crate::connection::{self, Kind};
+use crate::job::{Job, Role};
 use crate::options::Options;
 use crate::output::KvPrinter;
-use crate::session::{End, Session};
+use crate::session::{Session, expiry};
 use crate::{Failure, exit, print};
 
 /// The default TTL of a lock's lease, in seconds, as in etcdctl. A lock lasts up to this long after
@@ -32,10 +33,12 @@ const ELECTION_TTL_S: i64 = 60;
 #[command(override_usage = "tenure lock [OPTIONS] <NAME> [--] [COMMAND] [ARGUMENTS]")]
 pub struct LockArguments {
     /// The lock, and the command to run while it is held; it finds the lock's key in ETCD_LOCK_KEY
-    /// and its fencing token in ETCD_LOCK_REV. Put `--` before a command that has options
+    /// and its fencing token in ETCD_LOCK_REV. Put `--` before a command that has options. The lock
+    /// is held until the command's background processes have exited too
     #[arg(value_name = "NAME COMMAND")]
     name_and_command: Vec<OsString>,
-    /// The TTL of the lock's lease in seconds: how long the lock lasts after this process has died
+    /// The TTL of the lock's lease in seconds: how long the lock lasts after this process has died.
+    /// Without a renewal, the command gets SIGTERM after 80% of this time, and SIGKILL after 90%
     #[arg(long, value_name = "SECONDS", default_value_t = LOCK_TTL_S)]
     ttl: i64,
 }
@@ -81,30 +84,37 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
             print(&printer.get(&held))?;
             return pending().await;
         }
-        run(command, &held).await
+        held.kvs.into_iter().next().ok_or_else(|| Failure::new(exit::ERROR, "lock lost on init"))
     };
-    let (ended, released) = session.during(hold).await;
-    match ended? {
-        End::Done(status) if !status.success() => {
-            // There is no exit code if a signal has killed the command.
-            let code =
-                status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::ERROR);
-            Err(Failure::new(code, format!("exit status {code}")))
-        }
-        End::Done(_) | End::Signal => released,
+    match session.during(hold).await? {
+        Some(key) => run(&session, &command, &key).await,
+        None => Ok(()),
     }
 }
 
 /// Runs the user's command, with the key and the fencing token of the held lock in its environment.
-async fn run(command: Vec<OsString>, held: &RangeResponse) -> Result<ExitStatus, Failure> {
-    let pair = held.kvs.first().ok_or_else(|| Failure::new(exit::ERROR, "lock lost on init"))?;
-    let mut child = tokio::process::Command::new(&command[0]);
-    child.args(&command[1..]).kill_on_drop(true);
-    child.env("ETCD_LOCK_KEY", OsString::from_vec(pair.key.to_vec()));
-    child.env("ETCD_LOCK_REV", pair.create_revision.to_string());
+/// Releases the lock once all its processes have ended.
+async fn run(session: &Session<'_>, command: &[OsString], held: &KeyValue) -> Result<(), Failure> {
+    let variables = vec![
+        ("ETCD_LOCK_KEY", OsString::from_vec(held.key.to_vec())),
+        ("ETCD_LOCK_REV", held.create_revision.to_string().into()),
+    ];
+    let ended = match Job::start(Role::Task, command, variables, Some(session.deadline())) {
+        Ok(job) => session.await_job(job).await,
+        Err(error) => Err(error),
+    };
+    // A lease that was given up is not revoked: the cluster may be unreachable.
+    let Some(ended) = ended.transpose() else { return Err(expiry()) };
+    let released = session.end().await;
     let cannot =
         |error| Failure::new(exit::ERROR, format!("cannot run {}: {error}", command[0].display()));
-    child.status().await.map_err(cannot)
+    let status = ended.map_err(cannot)?;
+    if status.success() {
+        return released;
+    }
+    // There is no exit code if a signal has killed the command.
+    let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::ERROR);
+    Err(Failure::new(code, format!("exit status {code}")))
 }
 
 async fn get(options: &Options, key: Bytes) -> Result<RangeResponse, Failure> {
@@ -147,8 +157,7 @@ async fn campaign(
         print(&printer.get(&get(options, key).await?))?;
         pending::<Result<(), Failure>>().await
     };
-    let (ended, resigned) = session.during(lead).await;
-    ended.and(resigned)
+    session.during(lead).await.map(drop)
 }
 
 async fn listen(options: &Options, name: Bytes, printer: KvPrinter) -> Result<(), Failure> {

@@ -1,8 +1,6 @@
 //! The command `watch`.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
-use std::process::Command;
 use std::{env, future};
 
 use tenure_api::ApiError;
@@ -17,11 +15,12 @@ use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Status};
 
 use crate::connection::Connection;
+use crate::job::{Job, Outcome, Role};
 use crate::operations::key_range;
 use crate::options::Options;
 use crate::output::WatchPrinter;
 use crate::quote::quote;
-use crate::{Failure, connection, exit, print};
+use crate::{Failure, connection, exit, print, stderr};
 
 /// Arguments of `watch`.
 #[derive(Clone, Debug, clap::Args)]
@@ -93,9 +92,9 @@ pub(crate) async fn watch(
 ) -> Result<(), Failure> {
     let printer = WatchPrinter::new(options)?;
     let request = arguments.request()?;
-    let tell = async |response: &WatchResponse| tell(response, printer, &arguments.command);
+    let tell = async |response: &WatchResponse| tell(response, printer, &arguments.command).await;
     let reason = follow(options, request, progress, tell).await?;
-    eprintln!("watch was canceled ({reason})");
+    stderr::print_line(&format!("watch was canceled ({reason})"));
     Err(Failure::new(exit::INTERRUPTED, "watch is canceled by the server"))
 }
 
@@ -208,7 +207,7 @@ fn reason(response: &WatchResponse) -> String {
 }
 
 /// Prints a watch response, and runs the user's `command`, if there is one, for each of its events.
-fn tell(
+async fn tell(
     response: &WatchResponse,
     printer: WatchPrinter,
     command: &[OsString],
@@ -218,36 +217,30 @@ fn tell(
         print(format!("progress notify: {revision}\n").as_bytes())?;
     }
     print(&printer.response(response))?;
-    match command {
-        [] => Ok(()),
-        [program, arguments @ ..] => {
-            response.events.iter().try_for_each(|event| run(program, arguments, revision, event))
+    if !command.is_empty() {
+        for event in &response.events {
+            run(command, revision, event).await?;
         }
     }
+    Ok(())
 }
 
-fn run(
-    program: &OsString,
-    arguments: &[OsString],
-    revision: i64,
-    event: &Event,
-) -> Result<(), Failure> {
+async fn run(command: &[OsString], revision: i64, event: &Event) -> Result<(), Failure> {
     let pair = event.kv.clone().unwrap_or_default();
-    let status = Command::new(program)
-        .args(arguments)
-        .env("ETCD_WATCH_REVISION", revision.to_string())
-        .env("ETCD_WATCH_EVENT_TYPE", quote(event.r#type().as_str_name().as_bytes()))
-        .env("ETCD_WATCH_KEY", OsString::from_vec(quote(&pair.key).into_bytes()))
-        .env("ETCD_WATCH_VALUE", OsString::from_vec(quote(&pair.value).into_bytes()))
-        .status();
-    match status {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => {
-            Err(Failure::new(exit::ERROR, format!("{} ended with {status}", program.display())))
-        }
-        Err(error) => {
-            Err(Failure::new(exit::ERROR, format!("cannot run {}: {error}", program.display())))
-        }
+    let variables = vec![
+        ("ETCD_WATCH_REVISION", revision.to_string().into()),
+        ("ETCD_WATCH_EVENT_TYPE", quote(event.r#type().as_str_name().as_bytes()).into()),
+        ("ETCD_WATCH_KEY", quote(&pair.key).into()),
+        ("ETCD_WATCH_VALUE", quote(&pair.value).into()),
+    ];
+    let program = command[0].display();
+    let cannot = |error| Failure::new(exit::ERROR, format!("cannot run {program}: {error}"));
+    let mut job = Job::start(Role::Handler, command, variables, None).map_err(cannot)?;
+    let Outcome { status, .. } = job.wait().await.map_err(cannot)?;
+    if status.success() {
+        Ok(())
+    } else {
+        Err(Failure::new(exit::ERROR, format!("{program} ended with {status}")))
     }
 }
 

@@ -2,6 +2,8 @@
 
 // These tests need Linux's `/proc`, and programs of util-linux.
 #[cfg(target_os = "linux")]
+mod jobs;
+#[cfg(target_os = "linux")]
 mod terminal;
 
 use std::io::{BufRead, BufReader, Write};

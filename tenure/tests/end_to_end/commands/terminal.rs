@@ -48,6 +48,46 @@ impl Terminal {
 }
 
 #[tokio::test]
+async fn a_job_borrows_the_terminal() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    // The second job is in a pipeline, so it gets the terminal only when it reads.
+    let script = r"$T lock job -- sh -c 'read a; echo got $a'
+                   $T lock job -- sh -c 'read b; echo got $b' | cat
+                   read c; echo got $c";
+    let mut terminal = Terminal::start(&cluster, script);
+    terminal.respond("", "one\ntwo\nthree\n").await;
+    let screen = terminal.screen().await;
+    assert!(screen.ends_with("got one\ngot two\ngot three\n"), "{screen}");
+}
+
+#[tokio::test]
+async fn ctrl_z_suspends_a_job_and_fg_resumes_it() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let script = r"set -m
+                   $T lock job --ttl=600 -- sh -c 'read a; echo got $a; read b; echo got $b'
+                   echo suspended; fg > /dev/null; echo status $?";
+    let mut terminal = Terminal::start(&cluster, script);
+    terminal.respond("", "one\n").await;
+    terminal.respond("got one", "\x1a").await;
+    terminal.respond("suspended", "two\n").await;
+    let screen = terminal.screen().await;
+    assert!(screen.ends_with("got two\nstatus 0\n"), "{screen}");
+}
+
+#[tokio::test]
+async fn ctrl_c_interrupts_a_job_and_the_script_around_it() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let script = r"trap 'echo interrupted' INT
+                   $T lock job --ttl=600 -- sh -c 'sleep 600 & read a; echo got $a; read b'
+                   $T lease list";
+    let mut terminal = Terminal::start(&cluster, script);
+    terminal.respond("", "one\n").await;
+    terminal.respond("got one", "\x03").await;
+    let screen = terminal.screen().await;
+    assert!(screen.ends_with("interrupted\nfound 0 leases\n"), "{screen}");
+}
+
+#[tokio::test]
 async fn a_terminal_gets_users_text_escaped_and_a_pipe_gets_its_bytes() {
     let mut cluster = Cluster::new(1, &[]);
     let port = free_ports(1);
