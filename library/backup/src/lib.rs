@@ -18,6 +18,7 @@ mod listing;
 mod names;
 mod point;
 mod restore;
+mod time_formats;
 mod upload;
 
 pub use backup::ContinuousBackup;

@@ -8,6 +8,8 @@ use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::time_formats;
+
 /// The error for an invalid URL, key file, restore target or other setting.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
@@ -30,7 +32,8 @@ impl SettingError {
 pub struct Timeline(pub u64);
 
 /// A wall-clock time in microseconds since the Unix epoch, from the clock of the leader at that
-/// time. Formatted as RFC 3339.
+/// time. Formatted as RFC 3339. Parsed from that, and from the formats of logs and of `date` that
+/// have UTC or an offset, such as `2026-12-28 14:05:00 UTC`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Timestamp(pub u64);
 
@@ -62,7 +65,7 @@ pub struct Moment {
     pub cursor: u128,
 }
 
-/// The state to restore. Parsed from `latest`, an RFC 3339 time, or a restore point
+/// The state to restore. Parsed from `latest`, a [`Timestamp`], or a restore point
 /// (`TIMELINE@INDEX-HASH`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -147,10 +150,11 @@ impl FromStr for Timestamp {
     type Err = SettingError;
 
     fn from_str(text: &str) -> Result<Timestamp, SettingError> {
-        let time = OffsetDateTime::parse(text, &Rfc3339).ok();
+        let time = time_formats::parse(text);
         let micros = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1000).ok());
         micros.map(Timestamp).ok_or(SettingError::new(
-            "expected e.g. 2026-12-28T14:05:00Z or 2026-12-28T15:05:00+01:00",
+            "expected a date and a time with Z, UTC or an offset, such as 2026-12-28T14:05:00Z or \
+             2026-12-28 15:05:00 +01:00",
         ))
     }
 }

@@ -27,7 +27,19 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::changes::ChangeLog;
 use self::restore::RestoreArguments;
 use crate::serve::open_archive;
-use crate::stdout;
+use crate::{stderr, stdout};
+
+/// The end of the help of each command that takes a time.
+const TIME_FORMATS: &str = "\
+A time needs a zone: Z, UTC, GMT, or an offset such as +01:00, +0100 or +01. Its seconds are \
+optional, and may have a fraction after a dot or a comma. The formats are:
+  2026-12-28T14:05:00Z               RFC 3339, as in Tenure's logs
+  2026-12-28T15:05:00.123+0100       ISO 8601, as in etcd's log and from `date -Ins`
+  2026-12-28 14:05:00 UTC            the same with spaces
+  2026-12-28 15:05:00 +0100 CET      as Go prints it
+  Mon 2026-12-28 14:05:00 UTC        as systemd prints it
+  Mon Dec 28 14:05:00 UTC 2026       as `date -u` prints it
+  Mon, 28 Dec 2026 15:05:00 +0100    as `date -R` prints it, and as in HTTP";
 
 /// The subcommands of `backup`.
 #[derive(Debug, Subcommand)]
@@ -43,13 +55,14 @@ pub(crate) enum BackupCommand {
         record: bool,
     },
     /// Show who changed which keys and znodes, and when, to find a restore point
+    #[command(after_help = TIME_FORMATS)]
     Log {
         #[command(flatten)]
         source: Source,
         /// Only keys and znode paths with this prefix
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
         prefix: OsString,
-        /// Only changes since this time, such as 2026-12-28T14:05:00Z [default: all]
+        /// Only changes since this time (see below) [default: all]
         #[arg(long, value_name = "TIME")]
         from: Option<Timestamp>,
     },
@@ -135,7 +148,7 @@ pub(crate) fn main(command: BackupCommand) -> ExitCode {
     });
     result.map_or_else(
         |why| {
-            eprintln!("Error: {why}");
+            stderr::print_line(&format!("Error: {why}"));
             ExitCode::FAILURE
         },
         |()| ExitCode::SUCCESS,
@@ -175,7 +188,7 @@ async fn log(source: &Source, prefix: &[u8], from: Timestamp) -> Result<(), Stri
         }
     }
     if !has_changes {
-        eprintln!("The backup has no matching change of a key or a znode.");
+        stderr::print_line("The backup has no matching change of a key or a znode.");
     }
     Ok(())
 }
@@ -226,5 +239,9 @@ fn is_one_timeline(candidates: &[Candidate]) -> bool {
 }
 
 fn print(text: &str) -> Result<(), String> {
-    stdout::write(text).map_err(|error| format!("cannot write the output: {error}"))
+    stdout::write(text).map_err(|error| cannot_write(&error))
+}
+
+fn cannot_write(error: &std::io::Error) -> String {
+    format!("cannot write the output: {error}")
 }

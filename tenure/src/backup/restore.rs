@@ -13,7 +13,7 @@ use tenure_server::{Keep, ReplayedState};
 
 use super::live::LiveRestore;
 use super::progress::Progress;
-use super::{Source, explain, print, target};
+use super::{Source, TIME_FORMATS, explain, print, target};
 
 /// The arguments of `backup restore`.
 #[derive(Debug, Args)]
@@ -34,12 +34,12 @@ use super::{Source, explain, print, target};
         .args(["keep_revisions", "keep_leases", "wal_dir", "initial_cluster"])
         .conflicts_with_all(["prefix", "output"])
 )]
+#[command(after_help = TIME_FORMATS)]
 // clap does not wrap the usage.
 #[command(override_usage = "tenure backup restore [OPTIONS] --to <TARGET> --backup-url <URL>
            <--data-dir <DIR>|--output <FILE>|--prefix <PREFIX>>")]
 pub(crate) struct RestoreArguments {
-    /// A time like 2026-12-28T14:05:00Z, a revision, `latest`, or TIMELINE@INDEX as printed by an
-    /// earlier restore
+    /// A time (see below), a revision, `latest`, or TIMELINE@INDEX as printed by an earlier restore
     #[arg(long, value_name = "TARGET", value_parser = target)]
     to: Target,
     #[command(flatten)]

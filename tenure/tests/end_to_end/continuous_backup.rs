@@ -316,3 +316,20 @@ async fn keys_are_restored_in_transactions_within_the_clusters_limits() {
     assert_eq!(values(&["--apply"]).await, [10, 2]);
     assert_eq!(values(&["--apply", "--prune"]).await, [10, 1]);
 }
+
+#[tokio::test]
+async fn each_time_in_the_help_is_read() {
+    let backup = Backup::new();
+    let help = backup.run(&["restore", "--help"]).await.expect("the help");
+    let (_, formats) = help.split_once("The formats are:\n").expect("a list");
+    assert_eq!(formats.lines().count(), 7, "{formats}");
+    for line in formats.lines() {
+        let (time, _) = line.trim().split_once("  ").expect("an example and its source");
+        for words in
+            [["restore", "--prefix=/", "--to", time], ["log", "--prefix=/", "--from", time]]
+        {
+            let error = backup.run(&words).await.expect_err("the backup is empty");
+            assert!(error.contains("has no complete backup"), "{time}: {error}");
+        }
+    }
+}
