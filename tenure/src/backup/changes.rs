@@ -2,6 +2,7 @@
 //! replayed.
 
 use std::fmt::Write;
+use std::io;
 
 use tenure_backup::{Observer, Timestamp};
 use tenure_kv::Kv;
@@ -27,6 +28,8 @@ pub(super) struct ChangeLog<'a> {
     before: Option<Store>,
     has_changes: bool,
     text: String,
+    /// The first error of a write to standard output.
+    written: io::Result<()>,
 }
 
 impl ChangeLog<'_> {
@@ -38,12 +41,15 @@ impl ChangeLog<'_> {
             before: None,
             has_changes: false,
             text: String::new(),
+            written: Ok(()),
         }
     }
 
-    /// Whether any change has matched the prefix and the time.
-    pub(super) fn has_changes(&self) -> bool {
-        self.has_changes
+    /// Prints the remaining lines. Returns whether any change has matched the prefix and the time,
+    /// or an error if a line could not be written.
+    pub(super) fn finish(mut self) -> io::Result<bool> {
+        self.flush();
+        self.written.map(|()| self.has_changes)
     }
 
     fn remember(&mut self, store: &Store) {
@@ -103,8 +109,10 @@ impl ChangeLog<'_> {
     }
 
     fn flush(&mut self) {
-        // A write fails when the reader has closed the pipe, as `| head` does.
-        let _ = stdout::write(std::mem::take(&mut self.text));
+        let text = std::mem::take(&mut self.text);
+        if self.written.is_ok() {
+            self.written = stdout::write(text);
+        }
     }
 }
 
@@ -125,12 +133,6 @@ impl Observer<Kv> for ChangeLog<'_> {
             self.has_changes |= !self.text.is_empty();
         }
         self.remember(store);
-    }
-}
-
-impl Drop for ChangeLog<'_> {
-    fn drop(&mut self) {
-        self.flush();
     }
 }
 

@@ -12,6 +12,7 @@ use tenure_store::{RangeRequest, Snapshot};
 use tenure_zookeeper::{Address, Client};
 
 use super::{print, znode_restore};
+use crate::stderr;
 
 /// The number of keys that are read from the restored state at a time.
 const PAGE_KEYS: i64 = 256;
@@ -31,6 +32,10 @@ pub(super) struct LiveRestore {
     /// Authenticate at the ZooKeeper port with the digest scheme
     #[arg(long, value_name = "USER:PASSWORD", env = "ZOOKEEPER_DIGEST", hide_env_values = true)]
     digest: Option<String>,
+    /// Do not restore the sequence counters of znodes. New sequential znodes may then sort before
+    /// the restored ones, or fail with NodeExists
+    #[arg(long, requires = "prefix")]
+    skip_sequence_counters: bool,
     #[command(flatten)]
     how: KeyRestore,
     #[command(flatten)]
@@ -55,7 +60,9 @@ impl LiveRestore {
         }
         if self.how.prune && self.only.is_none() && keys != znodes {
             let kind = if keys { "znode" } else { "key" };
-            eprintln!("No {kind} had this prefix, so {kind}s are pruned only with --only {kind}s.");
+            stderr::print_line(&format!(
+                "No {kind} had this prefix, so {kind}s are pruned only with --only {kind}s."
+            ));
         }
         let heading = |text| if keys && znodes { print(text) } else { Ok(()) };
         // The znodes come first, so that nothing is written if their address is missing.
@@ -108,7 +115,9 @@ impl LiveRestore {
         if let Some(credentials) = &self.digest {
             client.authenticate(credentials).await.context("--digest")?;
         }
-        let result = znode_restore::restore(&mut client, self.how, tree, prefix).await;
+        let with_counters = !self.skip_sequence_counters;
+        let result =
+            znode_restore::restore(&mut client, self.how, with_counters, tree, prefix).await;
         client.close().await;
         result
     }

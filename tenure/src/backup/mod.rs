@@ -178,10 +178,9 @@ async fn log(source: &Source, prefix: &[u8], from: Timestamp) -> Result<(), Stri
                 plan.first().time.max(from)
             ))?;
             let mut log = ChangeLog::new(prefix, from);
-            ReplayedState::replay(&archive, plan, &source.work_dir(), &mut log)
-                .await
-                .map_err(explain)?;
-            has_changes |= log.has_changes();
+            let replay = ReplayedState::replay(&archive, plan, &source.work_dir(), &mut log).await;
+            has_changes |= log.finish().map_err(|error| cannot_write(&error))?;
+            replay.map_err(explain)?;
         }
         for gap in branch.gaps().iter().filter(|gap| gap.to >= from) {
             print(&format!("# a gap: the writes from {} to {} are missing\n", gap.from, gap.to))?;

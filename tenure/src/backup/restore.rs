@@ -25,7 +25,7 @@ use super::{Source, TIME_FORMATS, explain, print, target};
 #[command(
     group = ArgGroup::new("of_keys")
         .multiple(true)
-        .args(["apply", "only_missing", "prune", "only"])
+        .args(["apply", "only_missing", "prune", "only", "skip_sequence_counters"])
         .conflicts_with_all(["data_dir", "output"])
 )]
 #[command(

@@ -9,6 +9,8 @@ use anyhow::{Context, Result};
 use tenure_store::znodes::{Code, Node, QUOTA_PATH, Stat, Tree};
 use tenure_zookeeper::{Client, ClientError};
 
+use crate::stderr;
+
 /// The number of digits at the end of a sequential znode's name.
 const SEQUENCE_DIGITS: usize = 10;
 /// The name of the child that advances a counter.
@@ -29,23 +31,20 @@ pub(super) fn may_be_in_use(tree: &Tree, node: &Node) -> bool {
         && (stat.num_children == 0 || tree.children(node).any(is_sequential))
 }
 
-/// Advances the counter of the cluster's znode to that of `old`, its version in the backup. Warns
-/// if the cluster refuses that, and fails if the connection breaks.
-pub(super) async fn restore(client: &mut Client, old: &Node) -> Result<()> {
+/// Advances the counter of the cluster's znode to that of `old`, its version in the backup. Returns
+/// false if the cluster refuses that, and fails if the connection breaks.
+pub(super) async fn restore(client: &mut Client, old: &Node) -> Result<bool> {
     let path = String::from_utf8_lossy(old.path());
     match advance(client, &path, counter(&old.stat())).await {
         // The walk has reported why the znode is missing.
-        Err(ClientError::Refused(code)) if code == Code::NoNode as i32 => Ok(()),
+        Err(ClientError::Refused(code)) if code == Code::NoNode as i32 => Ok(true),
         Err(error @ ClientError::Refused(_)) => {
-            eprintln!(
-                "Warning: cannot restore the sequence counter of {path} ({error}), so new sequential \
-                 znodes may sort before the restored ones, or fail with NodeExists"
-            );
-            Ok(())
+            stderr::print_line(&format!("failed: the sequence counter of {path}: {error}"));
+            Ok(false)
         }
-        result => {
-            result.with_context(|| format!("stopped at {path}; run the command again to finish"))
-        }
+        result => result
+            .map(|()| true)
+            .with_context(|| format!("stopped at {path}; run the command again to finish")),
     }
 }
 
@@ -59,17 +58,17 @@ pub(super) async fn preview(client: &mut Client, old: &Node) {
     let current = client.stat(&path).await.map_or(0, |stat| counter(&stat));
     let distance = target.saturating_sub(current);
     if distance >= LONG_DISTANCE {
-        eprintln!(
+        stderr::print_line(&format!(
             "Note: the sequence counter of {path} has to advance, for which --apply creates and \
              deletes a child {distance} times."
-        );
+        ));
     }
 }
 
 async fn advance(client: &mut Client, path: &str, target: u32) -> Result<(), ClientError> {
     let mut distance = target.saturating_sub(counter(&client.stat(path).await?));
     if distance >= LONG_DISTANCE {
-        eprintln!("Advancing the sequence counter of {path} by {distance}.");
+        stderr::print_line(&format!("Advancing the sequence counter of {path} by {distance}."));
     }
     let child = format!("{}/{CHILD}", path.trim_end_matches('/'));
     let max_count = REQUEST_BYTES.div_ceil(PAIR_BYTES + 2 * child.len()) as u32;

@@ -14,7 +14,7 @@ use tenure_usage::shell_word;
 use tenure_zookeeper::{Client, ClientError, Code, Permission};
 
 use super::znode_counters;
-use crate::stdout;
+use crate::{stderr, stdout};
 
 /// Whether the path of any znode other than the built-in ones has `prefix`.
 pub(super) fn has_prefix(tree: &Tree, prefix: &[u8]) -> bool {
@@ -35,10 +35,11 @@ pub(super) fn has_prefix(tree: &Tree, prefix: &[u8]) -> bool {
 
 /// Compares the cluster's znodes whose paths have `prefix` with those in `backup`, and prints the
 /// differences. With `--apply`, also restores them. Fails at the end if the cluster has refused a
-/// znode, and at once if the connection breaks.
+/// znode or its sequence counter, and at once if the connection breaks.
 pub(super) async fn restore(
     client: &mut Client,
     how: KeyRestore,
+    with_counters: bool,
     backup: &Tree,
     prefix: &str,
 ) -> Result<()> {
@@ -60,14 +61,15 @@ pub(super) async fn restore(
         };
         walk.report(&path, result)?;
     }
-    for old in parents {
+    let mut has_all_counters = true;
+    for old in parents.into_iter().filter(|_| with_counters) {
         if how.apply {
-            znode_counters::restore(walk.client, old).await?;
+            has_all_counters &= znode_counters::restore(walk.client, old).await?;
         } else {
             znode_counters::preview(walk.client, old).await;
         }
     }
-    walk.finish()
+    walk.finish(has_all_counters)
 }
 
 /// The action that the restore takes for a znode. The variants up to `Delete` write to the cluster.
@@ -249,7 +251,7 @@ impl Walk<'_> {
             Some(Code::BadVersion | Code::NodeExists | Code::NotEmpty) => Action::SkipChanged,
             Some(code) => {
                 let advice = if code == Code::NoAuth { " (see --digest and --cert)" } else { "" };
-                eprintln!("{}: {path}: {code:?}{advice}", Action::Fail.text());
+                stderr::print_line(&format!("{}: {path}: {code:?}{advice}", Action::Fail.text()));
                 Action::Fail
             }
             None => {
@@ -265,11 +267,17 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn finish(self) -> Result<()> {
+    fn finish(self, has_all_counters: bool) -> Result<()> {
         for (action, count) in &self.counts {
             stdout::write(format!("{count} in all: {}\n", action.text()))?;
         }
         ensure!(!self.counts.contains_key(&Action::Fail), "the restore failed for some znodes");
+        ensure!(
+            has_all_counters,
+            "the restore failed for some sequence counters, so new sequential znodes may sort \
+             before the restored ones, or fail with NodeExists. Run it again as a user who may \
+             create and delete children there, or accept that with --skip-sequence-counters"
+        );
         let has_writes = self.counts.keys().any(|&action| action <= Action::Delete);
         let has_skipped = self.counts.keys().any(|&action| action >= Action::SkipEphemeral);
         Ok(stdout::write(match (has_writes, has_skipped) {

@@ -1,6 +1,8 @@
 //! The continuous backup to a directory, and the commands that read it.
 
 use std::fs;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 
 use tempfile::TempDir;
@@ -9,6 +11,7 @@ use crate::backups::run;
 use crate::cluster::Cluster;
 use crate::eventually;
 use crate::metrics::reaches;
+use crate::process::tenure;
 
 pub(crate) struct Backup {
     directory: TempDir,
@@ -315,6 +318,23 @@ async fn keys_are_restored_in_transactions_within_the_clusters_limits() {
     assert_eq!(values(&["--apply", "--only-missing"]).await, [9, 3]);
     assert_eq!(values(&["--apply"]).await, [10, 2]);
     assert_eq!(values(&["--apply", "--prune"]).await, [10, 1]);
+}
+
+#[tokio::test]
+async fn the_log_fails_if_a_change_cannot_be_written() {
+    let backup = Backup::new();
+    let mut cluster = backup.cluster(1);
+    cluster.launch(0);
+    cluster.healthy().await;
+    backup.await_revision(1).await;
+    // A datagram has room for the heading, but not for this key, each byte of which is escaped.
+    let key = "\x01".repeat(1 << 20);
+    backup.await_revision(cluster.members[0].client().put(&key, "").await.expect("a put")).await;
+    let (_reader, writer) = UnixDatagram::pair().expect("two sockets");
+    let mut log = tenure();
+    log.args(["backup", "log"]).args(&backup.flags).stdout(OwnedFd::from(writer));
+    let error = String::from_utf8(log.output().expect("it starts").stderr).expect("text");
+    assert!(error.contains("cannot write the output"), "{error}");
 }
 
 #[tokio::test]

@@ -235,6 +235,19 @@ async fn a_restored_parent_continues_its_sequence() {
 }
 
 #[tokio::test]
+async fn a_restore_fails_instead_of_leaving_a_sequence_counter_behind() {
+    let setup = Setup::new().await;
+    setup.zk(&["create /app", "create /app/n -s", "delete /app/n0000000000"]).await;
+    setup.zk(&["set-acl /app world:anyone:r"]).await;
+    let to = setup.mark("key").await;
+    setup.zk(&["delete /app"]).await;
+    let error = setup.restore(&to, "--prefix=/app --apply").await.expect_err("a read-only parent");
+    assert!(error.contains("failed: the sequence counter of /app"), "{error}");
+    let flags = "--prefix=/app --apply --skip-sequence-counters";
+    setup.restore(&to, flags).await.expect("the loss is accepted");
+}
+
+#[tokio::test]
 async fn a_restore_fails_instead_of_ignoring_znodes() {
     let setup = Setup::new().await;
     setup.zk(&["create /app", "create /app/a --acl=auth::cdrwa", "create /app/a/secret"]).await;
