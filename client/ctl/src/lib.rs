@@ -12,6 +12,8 @@
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
+// The modules `stdout` and `stderr` escape what a terminal would execute.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod arguments;
 pub mod boolean;
