@@ -18,9 +18,11 @@ pub(crate) const GET_DATA: i32 = 4;
 pub(crate) const SET_DATA: i32 = 5;
 const SET_ACL: i32 = 7;
 const PING: i32 = 11;
+const SET_WATCHES2: i32 = 105;
 const ADD_WATCH: i32 = 106;
 const WHO_AM_I: i32 = 107;
 const MARSHALLING_ERROR: i32 = -5;
+const BAD_ARGUMENTS: i32 = -8;
 pub(crate) const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
 pub(crate) const QUOTA_EXCEEDED: i32 = -125;
@@ -261,6 +263,29 @@ async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continue
         let text = word(port, name).await;
         assert!(text.contains(expected), "{text}");
     }
+}
+
+#[tokio::test]
+async fn a_restored_recursive_watch_fires_or_ends_its_connection() {
+    const MAX_DEPTH: usize = 32;
+    let mut cluster = Cluster::new(1, &[]);
+    let port = free_ports(1);
+    start(&mut cluster, port).await;
+    // A zxid and four empty lists precede the list of recursive watches.
+    let restore = |depth| {
+        request(SET_WATCHES2, &[&[0; 24], &[0, 0, 0, 1], &buffer("/a".repeat(depth).as_bytes())])
+    };
+    let mut watcher = Session::open(port, 40_000, None).await;
+    assert_eq!(watcher.call(&restore(MAX_DEPTH)).await, 0);
+    let mut writer = Session::open(port, 40_000, None).await;
+    for depth in 1..=MAX_DEPTH {
+        assert_eq!(writer.call(&create(&"/a".repeat(depth), b"", 0)).await, 0);
+    }
+    assert!(watcher.response().await.1.ends_with("/a".repeat(MAX_DEPTH).as_bytes()));
+
+    assert_eq!(watcher.call(&restore(MAX_DEPTH + 1)).await, BAD_ARGUMENTS);
+    assert!(watcher.frame().await.is_err());
+    cluster.members[0].await_log("the path of a recursive watch is too deep").await;
 }
 
 #[tokio::test]

@@ -127,10 +127,7 @@ impl ReadContext<'_, '_> {
                     paths.drain(..at);
                     return false;
                 }
-                // Clients ignore the result, so an error would only lose their other watches.
-                if Watches::supports(path, kind) {
-                    self.resume(missed(self.tree.get(path), *zxid), path, kind);
-                }
+                self.resume(missed(self.tree.get(path), *zxid), path, kind);
                 restored += 1;
             }
             paths.clear();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_store::znodes::{Code, EventType, Node, Refusal, Session, Tree, Write, WriteResult};
 
-use super::watches::WatchKinds;
+use super::watches::{WatchKinds, Watches};
 
 /// Estimated memory overhead of a queued request or output, excluding its paths and data.
 pub(super) const QUEUED_BYTES: usize = 160;
@@ -83,6 +83,13 @@ pub struct SetWatches {
     pub persistent: Vec<Bytes>,
     /// The paths of persistent recursive watches.
     pub recursive: Vec<Bytes>,
+}
+
+impl SetWatches {
+    /// Whether all watches can be set. Otherwise the request must not reach the processor.
+    pub fn is_supported(&self) -> bool {
+        self.recursive.iter().all(|path| Watches::supports(path, WatchKinds::RECURSIVE))
+    }
 }
 
 /// The result of a successful request. Lists and counts are not materialized: the caller computes

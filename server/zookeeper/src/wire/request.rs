@@ -321,6 +321,12 @@ impl Decoder<'_> {
                     *list = self.reader.list(Reader::bytes)?;
                     self.elements += list.len();
                 }
+                // Clients ignore the result, so only the end of the connection tells them that
+                // their watches are not in force.
+                self.tag.is_last = !it.is_supported();
+                if self.tag.is_last {
+                    return Some(Read::Reply(Err(Code::BadArguments)));
+                }
                 Read::SetWatches(Box::new(it))
             }
             opcode::PING => {

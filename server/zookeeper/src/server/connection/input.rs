@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use tenure_kv::zookeeper::Request;
+use tenure_kv::zookeeper::{Read, Request};
 use tenure_service::activity::Recording;
-use tenure_store::znodes::{Identity, Write};
+use tenure_store::znodes::{Code, Identity, Write};
 use tokio::time::Instant;
 
 use super::{Connection, MAX_QUEUED_BYTES, Stage};
@@ -82,6 +82,12 @@ impl Connection {
             match decoded.request {
                 Request::Write(Write::Import(_)) => self.is_importing = true,
                 Request::Write(Write::Close) => self.stage = Stage::Draining,
+                Request::Read(Read::Reply(Err(Code::BadArguments)))
+                    if decoded.tag.opcode == opcode::SET_WATCHES2 =>
+                {
+                    self.warn_of_deep_watch();
+                    self.stage = Stage::Draining;
+                }
                 _ if decoded.tag.is_last => self.stage = Stage::Draining,
                 _ => {}
             }
@@ -99,6 +105,16 @@ impl Connection {
             requests.push(Arrival { decoded, recording, deferred, identities });
         }
         requests
+    }
+
+    fn warn_of_deep_watch(&self) {
+        if let Some(times) = self.server.lock().refusals.record_from(self.remote, "deep watch") {
+            tracing::warn!(
+                address = %self.remote,
+                times,
+                "closed a ZooKeeper connection: the path of a recursive watch is too deep"
+            );
+        }
     }
 }
 
