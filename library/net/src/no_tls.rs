@@ -45,6 +45,11 @@ impl Tls {
     ) -> io::Result<()> {
         Err(io::Error::other(TlsError))
     }
+
+    /// Always fails, because this build cannot check certificates.
+    pub fn check_member(&self, _: &Stream, _: impl IntoIterator<Item = String>) -> io::Result<()> {
+        Err(io::Error::other(TlsError))
+    }
 }
 
 /// Returns `stream` as a plaintext connection. Fails if the URL is encrypted.

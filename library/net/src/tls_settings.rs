@@ -38,6 +38,11 @@ pub struct TlsSettings {
     pub server_name: Option<String>,
     /// Whether a client must connect from an address that its certificate names.
     pub check_address: bool,
+    /// The PEM file with the CAs that issue the certificates of applications, if these are the
+    /// settings of the peer port. If one of them is in `trusted_ca_file`, or has issued or was
+    /// issued by one in that file, a peer's certificate must name a member's host or `server_name`.
+    /// `allowed_cns` or `allowed_hostnames` replace that check. A missing file is ignored.
+    pub application_ca_file: Option<PathBuf>,
     /// Whether HTTP/2 is offered by ALPN, besides HTTP/1.1.
     pub offer_http2: bool,
     /// Whether to generate a self-signed certificate if none is configured. The remote side cannot

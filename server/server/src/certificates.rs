@@ -1,6 +1,7 @@
-//! Reports the expiry of the member's TLS certificates, in the log and to the metrics.
+//! Checks the member's own TLS certificates, and reports their expiry in the log and to the
+//! metrics.
 //!
-//! An invalid certificate does not stop the member: its connections stay open, and a new file takes
+//! An expired certificate does not stop the member: its connections stay open, and a new file takes
 //! effect without a restart.
 
 use std::collections::BTreeMap;
@@ -10,8 +11,11 @@ use std::time::Duration;
 
 use tenure_backup::Timestamp;
 use tenure_etcd::ReadValidity;
-use tenure_net::tls::{Certificate, Tls};
+use tenure_net::Url;
+use tenure_net::tls::{Certificate, Tls, TlsError};
 use tenure_service::Running;
+
+use crate::config::Config;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const HOUR_S: i64 = 3600;
@@ -22,6 +26,30 @@ const MAX_NOTICE_S: i64 = 30 * DAY_S;
 /// Warnings begin only in the last tenth of a certificate's lifetime, because tools that renew
 /// short-lived certificates do so before that.
 const NOTICE_DIVISOR: i64 = 10;
+
+/// Fails if peers with this member's settings would take its `--peer-client-cert-file` for an
+/// application's certificate.
+///
+/// Otherwise a rolling upgrade, or a migration from etcd, would go through: each restarted member
+/// dials those that do not check yet, until the last of them stops.
+pub(crate) fn check_peer_client_certificate(config: &Config) -> Result<(), TlsError> {
+    let is_encrypted = config.listen_peer_urls.iter().any(Url::is_encrypted);
+    let file = config.peer_tls.client_cert_file.as_deref().filter(|_| is_encrypted);
+    let Some(file) = file else { return Ok(()) };
+    let tls = Tls::for_urls(&config.peer_tls, &config.tls_protocol_with_flag_names(), &[])?;
+    let own = tls.certificates();
+    let Some((client, server)) = own.client.first().zip(own.server.first()) else { return Ok(()) };
+    // A restart needs no advertised URL, but the server certificate names the host too.
+    let advertised = config.initial_advertise_peer_urls.iter().flatten().map(Url::host);
+    let names = advertised.chain(server.dns_names()).map(|name| name.replace('*', "any"));
+    if tls.is_of_member(client, names.chain(server.addresses().map(|it| it.to_string()))) {
+        return Ok(());
+    }
+    let why = "the peers would refuse this certificate, because it does not name this member's \
+               peer host, and its CA also issues the certificates of clients. Add the host to it, \
+               or set --peer-cert-allowed-cn on all members";
+    Err(TlsError::new(file, &why))
+}
 
 /// The certificates of the client ports and of the peer port.
 #[derive(Clone)]

@@ -64,7 +64,8 @@ pub(crate) struct TlsArguments {
     /// Certificate revocation list (CRL) for peers (DER or PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_crl_file: String,
-    /// Allowed common names of peer certificates, separated by commas
+    /// Allowed common names of peer certificates, separated by commas. Without this flag or the
+    /// next, a certificate from a CA that also serves clients must name a member's peer host
     #[arg(long, value_name = "NAMES", default_value = "", hide_default_value = true)]
     peer_cert_allowed_cn: String,
     /// Allowed host names of peer certificates, separated by commas
@@ -141,6 +142,7 @@ impl TlsArguments {
         settings.allowed_hostnames = names(&self.peer_cert_allowed_hostname);
         settings.server_name = Some(self.peer_server_name.clone()).filter(|name| !name.is_empty());
         settings.check_address = !self.peer_skip_client_san_verification;
+        settings.application_ca_file = file(&self.trusted_ca_file);
         settings.auto_tls = self.peer_auto_tls;
         settings
     }

@@ -60,6 +60,7 @@ mod migration;
 mod observing;
 mod overload;
 mod passwords;
+mod peer_certificates;
 mod pings;
 mod placement;
 mod process;

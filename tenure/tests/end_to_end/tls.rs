@@ -18,14 +18,14 @@ use crate::eventually;
 use crate::process::tenure;
 
 /// A test CA, and the directory to which it writes certificates, keys and CRLs.
-struct Authority {
+pub(crate) struct Authority {
     directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
     /// Creates a CA, and writes its self-signed certificate to `NAME.pem`.
-    fn new(directory: &Path, name: &str) -> Authority {
+    pub(crate) fn new(directory: &Path, name: &str) -> Authority {
         let mut parameters = CertificateParams::default();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -42,7 +42,13 @@ impl Authority {
         self.issue_for(&["127.0.0.1", "localhost"], file, common_name, serial_number);
     }
 
-    fn issue_for(&self, hosts: &[&str], file: &str, common_name: &str, serial_number: u64) {
+    pub(crate) fn issue_for(
+        &self,
+        hosts: &[&str],
+        file: &str,
+        common_name: &str,
+        serial_number: u64,
+    ) {
         let mut parameters =
             CertificateParams::new(hosts.iter().map(|&host| host.into()).collect::<Vec<_>>())
                 .expect("names");

@@ -68,6 +68,8 @@ struct Contents {
     client: Arc<ClientConfig>,
     rules: Arc<Rules>,
     certificates: Arc<Certificates>,
+    /// Whether the CA alone does not tell a peer's certificate from an application's.
+    admits_applications: bool,
 }
 
 impl Tls {
@@ -199,6 +201,41 @@ impl Tls {
         }
     }
 
+    /// Checks that the certificate of an accepted connection [is a member's](Self::is_of_member).
+    ///
+    /// # Errors
+    ///
+    /// `PermissionDenied` if it may be an application's.
+    pub fn check_member(
+        &self,
+        stream: &Stream,
+        member_hosts: impl IntoIterator<Item = String>,
+    ) -> io::Result<()> {
+        match stream.certificate() {
+            Some(certificate) if !self.is_of_member(&certificate, member_hosts) => {
+                let why = format!(
+                    "the certificate {:?} names no member's host, and its CA also issues the \
+                     certificates of clients",
+                    certificate.distinguished_name()
+                );
+                Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Whether a certificate that has passed the handshake belongs to a member, and not to an
+    /// application: see [`TlsSettings::application_ca_file`]. `member_hosts` are the hosts in the
+    /// members' peer URLs.
+    pub fn is_of_member(
+        &self,
+        certificate: &Certificate,
+        member_hosts: impl IntoIterator<Item = String>,
+    ) -> bool {
+        let mut names = member_hosts.into_iter().chain(self.settings.server_name.clone());
+        !self.contents().admits_applications || names.any(|name| certificate.is_for(&name))
+    }
+
     /// Performs the client side of a TLS handshake with the server `host`.
     async fn connect(&self, host: &str, stream: Socket) -> io::Result<Stream> {
         let contents = self.contents();
@@ -245,6 +282,7 @@ impl Contents {
             client: chain(as_client.as_deref().filter(|_| settings.client_cert_file.is_some())),
             authorities: authorities.iter().flat_map(Verifier::authorities).cloned().collect(),
         });
+        let admits_applications = settings.admits_applications(&certificates.authorities)?;
         let rules = Arc::new(Rules::read(settings)?);
         let with_rules = |verifier: Verifier| {
             Arc::new(verifier.strict(protocol.strict_certificates).with_policy(rules.clone()))
@@ -289,7 +327,7 @@ impl Contents {
         // Never resume as a client either, so that the server's certificate is verified on every
         // connection.
         client.resumption = Resumption::disabled();
-        Ok(Contents { server, client: Arc::new(client), rules, certificates })
+        Ok(Contents { server, client: Arc::new(client), rules, certificates, admits_applications })
     }
 }
 

@@ -8,7 +8,7 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ALL_VERSIONS, CipherSuite, SupportedCipherSuite, SupportedProtocolVersion};
-use tenure_tls::{TlsError, identity};
+use tenure_tls::{Certificate, TlsError, Verifier, identity};
 
 use crate::tls_settings::{TlsProtocol, TlsSettings};
 
@@ -30,6 +30,22 @@ impl TlsSettings {
         }
     }
 
+    /// Whether an application's certificate may pass the checks of a handshake, in which
+    /// `authorities` are trusted.
+    pub(super) fn admits_applications(
+        &self,
+        authorities: &[Certificate],
+    ) -> Result<bool, TlsError> {
+        let has_allowed_names = !self.allowed_cns.is_empty() || !self.allowed_hostnames.is_empty();
+        if authorities.is_empty() || has_allowed_names {
+            return Ok(false);
+        }
+        let file = self.application_ca_file.as_deref().filter(|file| file.exists());
+        let Some(theirs) = file.map(Verifier::from_file).transpose()? else { return Ok(false) };
+        let is_trusted = |it| authorities.iter().any(|own| own.is_related_to(it));
+        Ok(theirs.authorities().iter().any(is_trusted))
+    }
+
     /// The paths of all configured files, in a fixed order.
     pub(super) fn files(&self) -> impl Iterator<Item = &Path> {
         [
@@ -39,6 +55,7 @@ impl TlsSettings {
             &self.client_key_file,
             &self.trusted_ca_file,
             &self.crl_file,
+            &self.application_ca_file,
         ]
         .into_iter()
         .flatten()

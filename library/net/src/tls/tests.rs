@@ -57,6 +57,38 @@ impl Authority {
     }
 }
 
+#[test]
+fn a_peer_must_name_a_member_if_its_ca_is_related_to_that_of_applications() {
+    let directory = TempDir::new().expect("a directory");
+    let root = Authority::new();
+    let mut parameters = CertificateParams::default();
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().expect("a key");
+    let below = parameters.signed_by(&key, &root.issuer).expect("a certificate").pem();
+    let namesake = Authority::new().pem;
+    let presented = Certificate::parse(root.issue(1).0.der()).expect("it is valid");
+    for (peers, applications, is_shared) in [
+        (&root.pem, &root.pem, true),
+        (&root.pem, &below, true),
+        (&below, &root.pem, true),
+        (&root.pem, &namesake, false),
+    ] {
+        let settings = TlsSettings {
+            trusted_ca_file: Some(file(directory.path(), "peers.pem", peers)),
+            application_ca_file: Some(file(directory.path(), "applications.pem", applications)),
+            ..TlsSettings::default()
+        };
+        let admits = |settings: &TlsSettings, host: &str| {
+            let tls = Tls::for_urls(settings, &TlsProtocol::default(), &[]).expect("it loads");
+            tls.is_of_member(&presented, [host.to_owned()])
+        };
+        assert!(admits(&settings, "localhost"));
+        assert_eq!(admits(&settings, "n1"), !is_shared);
+        let named = TlsSettings { server_name: Some("localhost".into()), ..settings };
+        assert!(admits(&named, "n1"));
+    }
+}
+
 fn file(directory: &Path, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
     let file = directory.join(name);
     fs::write(&file, contents).expect("a file");

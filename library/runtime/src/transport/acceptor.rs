@@ -164,6 +164,9 @@ async fn handshake(
             None => Stream::Plain(stream),
             Some(tls) => {
                 let stream = tls.accept(stream).await?;
+                // This also refuses a member that was added while this one was away. This one then
+                // finds it in another member's list, and dials it (`bootstrap::rejoin`).
+                tls.check_member(&stream, transport.member_hosts())?;
                 tls.check_address(&stream, remote, transport.member_hosts()).await?;
                 stream
             }

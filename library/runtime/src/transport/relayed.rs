@@ -1,7 +1,7 @@
 //! Relayed connections: opens and accepts a connection inside a tunnel of the mesh.
 //!
-//! TLS and the handshake run between the two ends, as on a socket. Only the check of the source
-//! address is left to the relay, which alone sees that address.
+//! TLS and the handshake run between the two ends, as on a socket. Only the checks of the source
+//! address, which the relay alone sees, and of the certificate's hosts are left to the relay.
 
 use std::io;
 use std::sync::Arc;

@@ -282,6 +282,18 @@ impl<'a> Search<'a> {
     }
 }
 
+impl Certificate {
+    /// Whether two CAs have the same key, or one has issued the other. Somebody who trusts one of
+    /// them may then accept the certificates that the other issues.
+    pub fn is_related_to(&self, other: &Certificate) -> bool {
+        // A signature that cannot be checked may be valid.
+        let has_issued = |issuer: &Certificate, child: &Certificate| {
+            child.issuer == issuer.subject && has_signed(issuer, child) != Ok(false)
+        };
+        self.key == other.key || has_issued(self, other) || has_issued(other, self)
+    }
+}
+
 fn has_signed(issuer: &Certificate, child: &Certificate) -> Result<bool, String> {
     let algorithm =
         child.algorithm.as_ref().map_err(|name| about(child, &format!("is signed with {name}")))?;
