@@ -17,7 +17,7 @@ use tenure_zookeeper::{Address, ClientAuth, Ports};
 use tokio::task::JoinSet;
 
 use crate::backup_config::BackupConfig;
-use crate::certificates::MemberCertificates;
+use crate::certificates::{MemberCertificates, check_peer_client_certificate};
 use crate::config::{Config, ConfigError};
 use crate::directories::Directories;
 use crate::error::ServeError;
@@ -125,6 +125,7 @@ async fn run_once(
     options.max_unknown_peers = descriptors.peers / 4;
     options.max_handshakes = descriptors.unknown_peers;
     let client_tls = client_tls(config)?;
+    check_peer_client_certificate(config)?;
     let jwt = config.jwt.as_ref().map(Jwt::new).transpose()?;
     let is_early = |scope| scope != Scope::Probes || on_start.is_none();
     let mut client_listeners =
