@@ -26,7 +26,7 @@ pub use backup::restore::{
 pub use backup::save::{write_database, write_snapshot};
 pub use convert::request::IntoStore;
 pub use convert::response::permission as permission_message;
-pub use options::{OnLogLevel, Options, ReadValidity};
+pub use options::{OnLogLevel, Options, ReadValidity, WebOrigin};
 pub use port::connections::serve;
 pub use port::router::Scope;
 pub use services::admin::usage_of;

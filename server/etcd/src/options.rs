@@ -15,6 +15,25 @@ pub type OnLogLevel = Arc<dyn Fn(Level) + Send + Sync>;
 /// its certificate that expires first, in seconds since 1970.
 pub type ReadValidity = Arc<dyn Fn() -> Vec<(&'static str, RangeInclusive<i64>)> + Send + Sync>;
 
+/// An entry of `--cors`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum WebOrigin {
+    /// Every origin: `*`.
+    Any,
+    /// The origin with this scheme, host and port.
+    At(Url),
+}
+
+impl WebOrigin {
+    /// Returns the origins at `urls`, or [`WebOrigin::Any`] if there are no URLs.
+    pub fn list_or_any(urls: &[Url]) -> Vec<WebOrigin> {
+        if urls.is_empty() {
+            return vec![WebOrigin::Any];
+        }
+        urls.iter().cloned().map(WebOrigin::At).collect()
+    }
+}
+
 /// The settings of the etcd front end. Most correspond to flags of etcd.
 pub struct Options {
     /// Called when an operator changes the log level.
@@ -31,8 +50,8 @@ pub struct Options {
     /// Whether a client without a token is authenticated by its TLS certificate, with the common
     /// name as the user name.
     pub client_cert_auth: bool,
-    /// The origins that may read HTTP responses (`--cors`). An empty list allows all origins.
-    pub cors: Vec<Url>,
+    /// The origins of the web pages that may send requests (`--cors`).
+    pub cors: Vec<WebOrigin>,
     /// The host names that HTTP requests without TLS may use (`--host-whitelist`). An empty list
     /// allows all names.
     pub host_whitelist: Vec<String>,

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tenure_etcd::OnLogLevel;
+use tenure_etcd::{OnLogLevel, WebOrigin};
 use tenure_migrate::{Layout, MigrateError};
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
@@ -122,8 +122,8 @@ pub struct Config {
     pub tls_protocol: TlsProtocol,
     /// Whether a client without a token is authenticated by its certificate's common name.
     pub client_cert_auth: bool,
-    /// The origins that CORS allows (`--cors`). An empty list allows all.
-    pub cors: Vec<Url>,
+    /// The origins of the web pages that may send requests (`--cors`).
+    pub cors: Vec<WebOrigin>,
     /// The `Host` headers that are accepted in HTTP requests without TLS. An empty list accepts
     /// all.
     pub host_whitelist: Vec<String>,

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use tenure_ctl::boolean::GoBool;
-use tenure_server::{Config, ConfigError, Draining, EarlyCommit, MemoryProbe, RootPassword, Url};
+use tenure_server::{
+    Config, ConfigError, Draining, EarlyCommit, MemoryProbe, RootPassword, Url, WebOrigin,
+};
 
 use super::auth_token::AuthToken;
 use super::backup::BackupArguments;
@@ -205,10 +207,11 @@ pub(crate) struct ServeArguments {
     /// in this file, and enable it
     #[arg(long, value_name = "FILE", value_parser = root_password, help_heading = "Authentication")]
     root_password_file: Option<RootPassword>,
-    /// Origins that CORS allows, separated by commas: http://host:port, or * for all
-    #[arg(long, value_name = "ORIGINS", default_value = "*", value_parser = origins)]
+    /// Origins of the web pages that may send requests, separated by commas: http://host:port, or *
+    /// for all [default: none]
+    #[arg(long, value_name = "ORIGINS", value_parser = origins)]
     #[arg(help_heading = "Client connections")]
-    cors: Urls,
+    cors: Option<Urls>,
     /// Host headers accepted on HTTP requests without TLS, separated by commas; * for all
     #[arg(long, value_name = "HOSTS", default_value = "*", help_heading = "Client connections")]
     host_whitelist: String,
@@ -399,7 +402,7 @@ impl ServeArguments {
             peer_tls: self.tls.peer(),
             tls_protocol: self.tls.protocol(),
             client_cert_auth: self.tls.client_cert_auth,
-            cors: self.cors.0.clone(),
+            cors: self.cors.iter().flat_map(|urls| WebOrigin::list_or_any(&urls.0)).collect(),
             host_whitelist: hosts(&self.host_whitelist),
             enable_grpc_gateway: self.enable_grpc_gateway,
             max_concurrent_streams: self.max_concurrent_streams,

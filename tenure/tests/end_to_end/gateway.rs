@@ -35,7 +35,6 @@ pub(crate) async fn send(
     stream.read_to_string(&mut response).await.expect("it answers");
     let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-    assert!(head.to_ascii_lowercase().contains("access-control-allow-origin: *"), "{head}");
     (
         status,
         if head.contains("transfer-encoding: chunked") {
@@ -138,7 +137,7 @@ async fn cors_and_host_whitelist_are_enforced() {
             (200, true),
             "{path}"
         );
-        assert_eq!(ask(method, path, "a.org:2379", "http://b.org").await, (200, false), "{path}");
+        assert_eq!(ask(method, path, "a.org:2379", "http://b.org").await, (403, false), "{path}");
         assert_eq!(
             ask(method, path, "127.0.0.1", "http://a.org:8080").await,
             (421, false),

@@ -75,7 +75,7 @@ async fn a_watch_takes_requests_and_gives_one_message_for_each_response() {
 
 #[tokio::test]
 async fn the_token_is_a_subprotocol_or_a_cookie_and_foreign_pages_cannot_use_the_cookie() {
-    let cluster = Cluster::with_flags(1, &["--bcrypt-cost", "4"]).await;
+    let cluster = Cluster::with_flags(1, &["--bcrypt-cost", "4", "--cors=*"]).await;
     let port = cluster.members[0].client_port;
     let root = json!({ "name": "root", "password": "secret", "user": "root", "role": "root" });
     for path in ["user/add", "role/add", "user/grant", "enable"] {
@@ -100,4 +100,13 @@ async fn the_token_is_a_subprotocol_or_a_cookie_and_foreign_pages_cannot_use_the
     let refusal =
         range(format!("{foreign}Cookie: token={token}\r\n")).await.expect_err("a foreign page");
     assert!(refusal.starts_with("HTTP/1.1 403"), "{refusal}");
+}
+
+#[tokio::test]
+async fn by_default_no_page_opens_a_socket_but_a_library_that_names_the_member_does() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let port = cluster.members[0].client_port;
+    let refusal = open(port, "/v3/watch", "Origin: http://a.org\r\n").await.expect_err("a page");
+    assert!(refusal.starts_with("HTTP/1.1 403"), "{refusal}");
+    open(port, "/v3/watch", "Origin: http://localhost\r\n").await.expect("the member's origin");
 }

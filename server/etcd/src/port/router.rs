@@ -37,7 +37,7 @@ use crate::grpc::request_body::Counted;
 use crate::grpc::response_body::{Call, PendingResponse, ResponseBody};
 use crate::grpc::unary;
 use crate::handle::Handle;
-use crate::http::cors::Cors;
+use crate::http::cors::{Cors, Security};
 use crate::http::debugging;
 use crate::http::endpoints;
 use crate::http::gateway::websocket::{self, Post, Upgrade};
@@ -355,8 +355,7 @@ pub(crate) struct ConnectionServices {
     /// The common name in the client's certificate, if the client has a certificate and
     /// certificates identify users.
     common_name: Option<Arc<str>>,
-    is_encrypted: bool,
-    has_certificate: bool,
+    security: Security,
     upgrade: Upgrade,
     scope: Scope,
     /// The connection's entry in the `ConnectionLimiter`, which chooses a connection to evict when
@@ -383,8 +382,11 @@ impl ConnectionServices {
         ConnectionServices {
             services: services.clone(),
             common_name: common_name.map(Into::into),
-            is_encrypted: stream.is_encrypted(),
-            has_certificate: stream.certificate().is_some(),
+            security: match stream.certificate() {
+                Some(_) => Security::Certified,
+                None if stream.is_encrypted() => Security::Encrypted,
+                None => Security::Plain,
+            },
             upgrade: Upgrade::default(),
             scope,
             slot,
@@ -409,11 +411,6 @@ impl ConnectionServices {
         reserved: Arc<Reservation>,
         request: Request<Incoming>,
     ) -> Response<Body> {
-        let has_ambient_credentials =
-            self.has_certificate || websocket::cookie(request.headers()).is_some();
-        if !self.services.cors.admits_websocket(&request, has_ambient_credentials) {
-            return websocket::forbidden();
-        }
         let services = self.services.clone();
         let of_call = reserved.clone();
         let post: Post = Box::new(|request| {
@@ -471,10 +468,13 @@ impl ConnectionServices {
             );
             return refusal.wrap(call, member.clone(), self.go_away.clone());
         }
-        if self.scope == Scope::Probes {
-            return self.serve_http(reserved, request);
-        }
-        match self.services.cors.admit(&request, self.is_encrypted) {
+        // Probes address a member by any name, so the host whitelist does not apply to them.
+        let admitted = if self.scope == Scope::Probes {
+            self.services.cors.admit_origin(&request, self.security)
+        } else {
+            self.services.cors.admit(&request, self.security)
+        };
+        match admitted {
             Ok(readers) => {
                 let response = self.serve_http(reserved, request);
                 Box::pin(async { Ok(readers.mark(response.await?)) })

@@ -74,15 +74,6 @@ pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
         .find_map(|cookie| cookie.trim().strip_prefix("token="))
 }
 
-/// Builds the 403 response for an origin that may not open a WebSocket.
-pub(crate) fn forbidden() -> Response<Body> {
-    refused(
-        StatusCode::FORBIDDEN,
-        Code::PermissionDenied,
-        "the origin of this page is not listed in --cors",
-    )
-}
-
 impl Upgrade {
     /// Responds to the opening handshake, and prepares the session.
     pub(crate) fn accept(

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONTENT_TYPE, ORIGIN};
+use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
@@ -29,7 +30,8 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
     let memory = Reservation::new(client);
     let service = service_fn(async |request: Request<Incoming>| {
         slot.on_request();
-        let response = respond(&server, request.method(), request.uri().path()).await;
+        let (head, _) = request.into_parts();
+        let response = respond(&server, &head).await;
         Ok::<_, Infallible>(match memory.take(response.body().len()) {
             Ok(()) => response,
             Err(error) => plain(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
@@ -47,10 +49,14 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
     }
 }
 
-async fn respond(server: &Arc<Server>, method: &Method, path: &str) -> Response<String> {
-    if ![Method::GET, Method::HEAD].contains(method) {
+async fn respond(server: &Arc<Server>, request: &Parts) -> Response<String> {
+    if request.headers.contains_key(ORIGIN) {
+        return plain(StatusCode::FORBIDDEN, "web pages may not send requests to this port");
+    }
+    if ![Method::GET, Method::HEAD].contains(&request.method) {
         return plain(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported");
     }
+    let path = request.uri.path();
     match path.strip_prefix("/commands/") {
         None if path != "/commands" => plain(StatusCode::NOT_FOUND, "see /commands"),
         None | Some("") => {
