@@ -60,7 +60,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the {{ $labels.kind }} {{ $labels.name }} has used {{ $value | humanizePercentage }} of its quota"
-          description: At the limit, its writes are refused. Find its largest keys with `tenure du`, or raise the quota.
+          description: At the limit, its writes are refused. Find it with `tenure quota list`, and its largest keys with `tenure du`, or raise the quota.
       - alert: TenureMemoryNearlyUsed
         expr: tenure_space_used_bytes{job="tenure", limit="memory"} / tenure_space_limit_bytes > 0.8
         for: 5m

@@ -31,3 +31,10 @@ pub use port::connections::serve;
 pub use port::router::Scope;
 pub use services::admin::usage_of;
 pub use version::{API_VERSION, VERSION};
+
+/// Returns the path of each gRPC method and HTTP endpoint, with its paths below `/v3/` in the JSON
+/// gateway. A test compares them with the table of routes in `docs/operate/security.md`.
+#[doc(hidden)]
+pub fn etcd_routes() -> Vec<(&'static str, &'static [&'static str])> {
+    methods::paths().chain(http::endpoints::PATHS.map(|path| (path, &[][..]))).collect()
+}

@@ -254,6 +254,11 @@ impl Method {
     }
 }
 
+/// Returns the path of each gRPC method, with its paths in the JSON gateway.
+pub(crate) fn paths() -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
+    METHODS.iter().map(|method| (method.path, method.json))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

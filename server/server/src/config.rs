@@ -512,6 +512,7 @@ impl Config {
             election_timeout: Duration::from_millis(self.election_timeout_ms),
             accept_tokens: self.accept_tokens,
             root_password: self.root_password.clone(),
+            znode_protection: self.znode_protection(),
             jwt,
             predecessor: None,
             slow_request: self.warning_unary_request_duration,

@@ -16,6 +16,7 @@ mod flag_names;
 mod listeners;
 mod memory;
 mod offline;
+mod protection;
 mod restore;
 mod salvage;
 mod serve;
@@ -31,7 +32,10 @@ pub use offline::{check_peers_stopped, force, initialize, listen_for_members, re
 pub use restore::{Keep, check_restorable, restore, restore_replayed};
 pub use salvage::salvage;
 pub use serve::{OnStart, serve, serve_with};
-pub use tenure_etcd::{API_VERSION, OnLogLevel, RestoreError, RestoreOptions, VERSION, usage_of};
+pub use tenure_etcd::{
+    API_VERSION, OnLogLevel, RestoreError, RestoreOptions, VERSION, WebOrigin, etcd_routes,
+    usage_of,
+};
 pub use tenure_kv::Salvaged;
 pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};
 pub use tenure_net::{Url, UrlError};

@@ -20,6 +20,10 @@ pub enum Error {
     /// Authentication has failed.
     #[error(transparent)]
     Auth(#[from] AuthError),
+    /// Authentication is disabled, and the request would bypass the protection of znodes. It was
+    /// not executed.
+    #[error("znodes are protected, so only root may do this")]
+    ProtectedZnodes,
     /// Admission control has rejected the request at this limit. The request was not executed.
     #[error("too many requests: {}", .0.name())]
     Overloaded(Limit),

@@ -37,7 +37,7 @@ pub use requests::concurrency::HeldLock;
 pub use requests::reads::MAX_INLINE_READ;
 pub use requests::space::SpaceReport;
 pub use running::{Options, Running};
-pub use service::{AuthReadiness, CountWatches, Executed, Serial, Service};
+pub use service::{AuthReadiness, CountWatches, Executed, Serial, Service, ZnodeProtection};
 pub use tasks::auto_compaction::AutoCompaction;
 pub use tasks::memory_budget::{MemoryProbe, max_unsaved_bytes};
 pub use tasks::readiness::{OnPhase, Phase};

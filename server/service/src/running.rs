@@ -37,7 +37,7 @@ use crate::member::tree_feed::{TreeFeed, TreeUpdate};
 use crate::member::value_reader::ValueReader;
 use crate::metrics::Metrics;
 use crate::predecessor::Predecessor;
-use crate::service::{AuthReadiness, Service, Shared};
+use crate::service::{AuthReadiness, Service, Shared, ZnodeProtection};
 use crate::tasks::auto_compaction::{self, AutoCompaction};
 use crate::tasks::memory_budget::{self, MemoryProbe, Shares};
 use crate::tasks::readiness::{self, OnPhase};
@@ -85,6 +85,8 @@ pub struct Options {
     pub accept_tokens: bool,
     /// The password of root, if the member must enable authentication before it serves clients.
     pub root_password: Option<RootPassword>,
+    /// The znodes that anonymous callers must not get while authentication is disabled.
+    pub znode_protection: ZnodeProtection,
     /// Interval between progress notifications to idle watches that have requested them.
     pub watch_progress_notify_interval: Duration,
     /// The etcd cluster that the member follows during a migration.
@@ -112,6 +114,7 @@ impl Default for Options {
             jwt: None,
             accept_tokens: true,
             root_password: None,
+            znode_protection: ZnodeProtection::Acls,
             watch_progress_notify_interval: Duration::from_mins(10),
             predecessor: None,
             slow_request: Duration::from_millis(300),
@@ -207,6 +210,7 @@ impl Running {
             jwt: options.jwt.take(),
             predecessor: options.predecessor.take(),
             accept_tokens: options.accept_tokens,
+            znode_protection: options.znode_protection,
             requires_auth: options.root_password.is_some(),
             users,
             auth_readiness,

@@ -89,6 +89,7 @@ pub(crate) struct Shared {
     pub(crate) jwt: Option<Jwt>,
     pub(crate) accept_tokens: bool,
     pub(crate) requires_auth: bool,
+    pub(crate) znode_protection: ZnodeProtection,
     pub(crate) predecessor: Option<Arc<dyn Predecessor>>,
     pub(crate) passwords: Passwords,
     pub(crate) lease_ids: LeaseIds,
@@ -113,6 +114,17 @@ pub enum AuthReadiness {
     Blocked,
     /// The member has caught up, and can authorize any request.
     Yes,
+}
+
+/// The znodes that are protected from anonymous callers while authentication is disabled.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ZnodeProtection {
+    /// No znode is protected.
+    Nothing,
+    /// The znodes with an ACL other than the open one are protected.
+    Acls,
+    /// All znodes are protected, because ZooKeeper's clients have to authenticate.
+    All,
 }
 
 /// Identifies a write within a client session, so that the write is executed exactly once even if

@@ -67,8 +67,7 @@ impl FromStr for ClientAuth {
 }
 
 /// The four-letter words that are allowed by default, which health checks and monitoring need. They
-/// reveal no session ids, and no paths except for top-level znodes: those above quotas, and those
-/// that anybody may list.
+/// reveal no session ids, and no paths except for the top-level znodes that anybody may list.
 pub const DEFAULT_WORDS: &str = "ruok,isro,srvr,stat,mntr,conf,envi";
 
 /// The settings of the ZooKeeper front end. The defaults are ZooKeeper's, except for the
@@ -94,6 +93,8 @@ pub struct Options {
     pub max_client_connections: usize,
     /// Whether this member's clients pass every ACL check, like ZooKeeper's `skipACL`.
     pub skip_acl: bool,
+    /// Whether protected znodes are revealed to clients that have not logged in.
+    pub expose_znodes: bool,
     /// The hash algorithm of the digest scheme. It must be the same on all members.
     pub digest_algorithm: DigestAlgorithm,
     /// The passwords of the SASL DIGEST-MD5 users, by user name.
@@ -131,6 +132,7 @@ impl Default for Options {
             enforce_quota: false,
             max_client_connections: 0,
             skip_acl: false,
+            expose_znodes: false,
             digest_algorithm: DigestAlgorithm::default(),
             sasl_users: BTreeMap::new(),
             kerberos: None,
@@ -153,6 +155,11 @@ impl Options {
         word == "srvr"
             || word == "isro" && self.read_only_mode
             || self.allowed_words.iter().any(|allowed| allowed == word || allowed == "*")
+    }
+
+    /// Whether the clients of a `tls://` address must present a certificate.
+    pub fn needs_certificates(&self) -> bool {
+        self.has_certificates && matches!(self.client_auth, None | Some(ClientAuth::Need))
     }
 
     /// Whether clients can authenticate with `scheme` under these settings.

@@ -71,6 +71,10 @@ pub(super) struct ZooKeeperArguments {
     /// Let every client of this member pass every ACL check, as skipACL
     #[arg(long)]
     zookeeper_skip_acl: bool,
+    /// Reveal protected znodes without a login: their paths in the four-letter words, and, while
+    /// etcd's authentication is disabled, everything to any client of the etcd port
+    #[arg(long)]
+    zookeeper_expose_znodes: bool,
     /// The four-letter words to respond to, separated by commas, as 4lw.commands.whitelist; * adds
     /// cons, wchs, wchc, wchp, dump, srst and crst
     #[arg(
@@ -184,6 +188,7 @@ impl ZooKeeperArguments {
             read_only_mode: self.zookeeper_read_only_mode,
             enforce_quota: self.zookeeper_enforce_quota,
             skip_acl: self.zookeeper_skip_acl,
+            expose_znodes: self.zookeeper_expose_znodes,
             digest_algorithm: self.zookeeper_digest_algorithm,
             sasl_users: self.sasl_users()?,
             kerberos: self.kerberos()?,

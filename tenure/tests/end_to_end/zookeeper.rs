@@ -190,11 +190,10 @@ async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed()
 }
 
 #[tokio::test]
-async fn the_operator_is_told_that_snapshots_have_the_znodes_and_exports_do_not() {
+async fn the_operator_is_told_that_exports_have_no_znodes() {
     let mut cluster = Cluster::new(1, &[]);
     let port = free_ports(1);
     start(&mut cluster, port).await;
-    cluster.members[0].await_log("any client of the etcd port can save a snapshot").await;
     assert_eq!(Session::open(port, 40_000, None).await.call(&create("/a", b"", 0)).await, 0);
     cluster.members[0].kill();
     let directory = cluster.members[0].data_dir.to_str().expect("text");

@@ -30,6 +30,10 @@ pub(crate) fn to_status(error: Error) -> Status {
         Error::Auth(AuthError::VerifyOnlyKey) => {
             Status::unknown("auth: token signing attempted with verify-only key")
         }
+        Error::ProtectedZnodes => Status::permission_denied(format!(
+            "tenure: {error}: start a member with --root-password-file and log in, or accept the \
+             exposure with --zookeeper-expose-znodes"
+        )),
         Error::Overloaded(limit) => {
             // Clients match the text, so the reason is in the metadata.
             let mut status = Status::from(ApiError::TooManyRequests);

@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{Query, State};
-use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, Version, header};
+use axum::http::{HeaderName, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
+use axum::{Extension, Router};
 use serde_json::json;
 use tenure_api::ApiError;
+use tenure_service::Service;
+use tenure_store::Snapshot;
 
 use crate::grpc::compat;
 use crate::handle::Handle;
-use crate::metrics::{self, ScrapeInput};
+use crate::metrics::{self, PublicNames, ScrapeInput};
 use crate::services::alarms;
 use crate::version::{API_VERSION, VERSION, storage_version};
 
@@ -23,6 +25,15 @@ pub(crate) const NOSNIFF: (HeaderName, &str) =
 /// The timeout for the test read that `/health` makes. A member that takes longer is reported as
 /// unhealthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The paths that are served besides gRPC and the JSON gateway. The checks of a probe have paths
+/// below it. No other path reaches a handler, so a new one cannot be missing from this list.
+pub(crate) const PATHS: [&str; 7] =
+    ["/version", "/health", "/metrics", "/livez", "/readyz", "/debug/vars", "/config/local/log"];
+
+/// Marks a request that has arrived at `--listen-metrics-urls`.
+#[derive(Clone, Copy)]
+pub(crate) struct AtMetricsUrl;
 
 /// Builds the routes for `/version`, `/health` and `/metrics`.
 pub(crate) fn router(handle: Handle) -> Router {
@@ -41,9 +52,9 @@ pub(crate) async fn not_allowed() -> Response {
 
 /// Responds to an unknown path: with gRPC's "unknown service" to a gRPC call, and with 404
 /// otherwise.
-pub(crate) async fn not_found(version: Version, uri: Uri, headers: HeaderMap) -> Response {
-    if compat::is_call(version, &headers) {
-        compat::unknown_service(uri.path()).into_http()
+pub(crate) fn not_found<B>(request: &Request<B>) -> Response {
+    if compat::is_call(request.version(), request.headers()) {
+        compat::unknown_service(request.uri().path()).into_http()
     } else {
         no_page()
     }
@@ -51,6 +62,11 @@ pub(crate) async fn not_found(version: Version, uri: Uri, headers: HeaderMap) ->
 
 pub(crate) fn no_page() -> Response {
     (StatusCode::NOT_FOUND, [NOSNIFF], "404 page not found\n").into_response()
+}
+
+/// Whether `path` is one of [`PATHS`], or that of a probe's check.
+pub(crate) fn is_listed(path: &str) -> bool {
+    PATHS.contains(&path) || is_for_probes(path)
 }
 
 /// Whether a path is served on `--listen-metrics-urls`.
@@ -113,12 +129,26 @@ async fn health(
     }
 }
 
-async fn metrics(State(handle): State<Handle>) -> Response {
+/// Returns the names of quotas that any client of the client port could list.
+fn public_names(service: &Service, state: &Snapshot) -> PublicNames {
+    let is_open = service.knows_users() && !service.requires_auth() && !state.users().is_enabled();
+    PublicNames { prefixes: is_open, subtrees: is_open && service.permit_znodes(state).is_ok() }
+}
+
+async fn metrics(
+    State(handle): State<Handle>,
+    at_metrics_url: Option<Extension<AtMetricsUrl>>,
+) -> Response {
     let disk_headroom_bytes = handle.metrics.disk_headroom().await;
     match handle.status().await {
         Ok(status) => {
             let service = &handle.service;
             let state = service.state().await.ok().map(|(state, _)| state);
+            // The metrics port is for scrapers that may have no access to the client port.
+            let public_names = match (&state, at_metrics_url) {
+                (Some(state), None) => public_names(service, state),
+                _ => PublicNames::default(),
+            };
             let auth_revision = service.users().borrow().revision();
             let writes = service.writes().usage();
             let clients = service.memory().usage();
@@ -129,6 +159,7 @@ async fn metrics(State(handle): State<Handle>) -> Response {
                 disk_headroom_bytes,
                 status,
                 state,
+                public_names,
                 auth_revision,
                 feature_level: service.member().feature_level(),
                 backup: service.member().metrics().backup.clone(),

@@ -25,6 +25,7 @@ pub(crate) struct ScrapeInput {
     pub(crate) status: tenure_kv::Status,
     /// The member's state; `None` until it has caught up.
     pub(crate) state: Option<Snapshot>,
+    pub(crate) public_names: quotas::PublicNames,
     pub(crate) auth_revision: u64,
     pub(crate) feature_level: u8,
     pub(crate) backup: BackupMetrics,
@@ -56,7 +57,7 @@ pub(super) fn collect(moment: &ScrapeInput, watches: &WatchGauges, local_ranges:
     gauges.refusals(&moment.refusals);
     gauges.backup(moment);
     if let Some(state) = &moment.state {
-        quotas::register(&mut gauges.0, state);
+        quotas::register(&mut gauges.0, state, moment.public_names);
     }
     gauges.0
 }

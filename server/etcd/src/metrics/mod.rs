@@ -26,6 +26,7 @@ use self::certificates::CertificateMetrics;
 pub(crate) use self::exposition::CONTENT_TYPE;
 pub(crate) use self::gauges::ScrapeInput;
 use self::process::ProcessMetrics;
+pub(crate) use self::quotas::PublicNames;
 use self::space::Volumes;
 use self::threads::ThreadMetrics;
 use crate::options::Options;

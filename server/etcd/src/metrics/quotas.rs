@@ -1,6 +1,8 @@
 //! The usage and the limits of the quotas of prefixes and of znodes.
 //!
-//! There can be many thousands of quotas, so only the fullest ones have samples.
+//! There can be many thousands of quotas, so only the fullest ones have samples. A scraper does
+//! not log in, so a quota whose name is protected is labelled with its position in `quota list`. A
+//! hash of the name would let the scraper confirm a guess.
 
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -14,6 +16,13 @@ const MAX_EXPORTED: usize = 100;
 /// The length to which the path of a subtree is cut, in bytes. No prefix is longer.
 const MAX_NAME_BYTES: usize = 256;
 
+/// The kinds of quota whose names a scraper may see.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct PublicNames {
+    pub(crate) prefixes: bool,
+    pub(crate) subtrees: bool,
+}
+
 /// The usage of one resource, and its limit if it has one.
 #[derive(Clone, Copy)]
 struct Resource {
@@ -23,7 +32,10 @@ struct Resource {
 
 /// The usage of a prefix or a subtree.
 struct Usage<'a> {
-    name: &'a [u8],
+    /// The prefix or path, if the scraper may see it.
+    name: Option<&'a [u8]>,
+    /// The position among the quotas of its kind, from 1.
+    position: usize,
     keys: Resource,
     bytes: Resource,
 }
@@ -39,8 +51,9 @@ impl Usage<'_> {
     }
 
     fn label(&self) -> String {
+        let Some(name) = self.name else { return format!("hidden-{}", self.position) };
         // In OpenMetrics, `#` begins an exemplar.
-        escape(&self.name[..self.name.len().min(MAX_NAME_BYTES)]).replace('#', "%23")
+        escape(&name[..name.len().min(MAX_NAME_BYTES)]).replace('#', "%23")
     }
 }
 
@@ -52,9 +65,10 @@ fn fullest<'a>(quotas: impl Iterator<Item = Usage<'a>>) -> impl Iterator<Item = 
 }
 
 /// Registers the gauges of the fullest quotas in `state`.
-pub(super) fn register(registry: &mut Registry, state: &Snapshot) {
-    let prefixes = state.quotas().prefixes().map(|(name, quota)| Usage {
-        name,
+pub(super) fn register(registry: &mut Registry, state: &Snapshot, public: PublicNames) {
+    let prefixes = state.quotas().prefixes().zip(1..).map(|((name, quota), position)| Usage {
+        name: public.prefixes.then_some(&name[..]),
+        position,
         keys: Resource { used: quota.keys, limit: quota.limits.count },
         bytes: Resource { used: quota.bytes, limit: quota.limits.bytes },
     });
@@ -62,8 +76,9 @@ pub(super) fn register(registry: &mut Registry, state: &Snapshot) {
         used: used as u64,
         limit: limit.map(|limit| limit.max as u64),
     };
-    let subtrees = state.tree().quotas().map(|quota| Usage {
-        name: &quota.path,
+    let subtrees = state.tree().quotas().zip(1..).map(|(quota, position)| Usage {
+        name: public.subtrees.then_some(&quota.path[..]),
+        position,
         keys: resource(quota.usage.count, quota.count_limit),
         bytes: resource(quota.usage.bytes, quota.byte_limit),
     });
@@ -98,7 +113,7 @@ mod tests {
 
     fn usage(name: &[u8], used: u64) -> Usage<'_> {
         let keys = Resource { used, limit: Some(10_000) };
-        Usage { name, keys, bytes: Resource { used: 1, limit: None } }
+        Usage { name: Some(name), position: 1, keys, bytes: Resource { used: 1, limit: None } }
     }
 
     #[test]

@@ -39,7 +39,7 @@ use crate::grpc::unary;
 use crate::handle::Handle;
 use crate::http::cors::{Cors, Security};
 use crate::http::debugging;
-use crate::http::endpoints;
+use crate::http::endpoints::{self, AtMetricsUrl};
 use crate::http::gateway::websocket::{self, Post, Upgrade};
 use crate::http::gateway::{self, Input};
 use crate::http::health;
@@ -96,7 +96,7 @@ impl Services {
             handlers: Arc::new(handlers(handle, maintenance, max_bytes)),
             watch: WatchServer::new(handle.clone(), max_bytes),
             health: health.accept_compressed(encoding).send_compressed(encoding),
-            endpoints: endpoints.fallback(endpoints::not_found).with_state(()),
+            endpoints: endpoints.fallback(async || endpoints::no_page()).with_state(()),
             max_message_bytes: max_bytes,
             cors: Arc::new(Cors::new(&options.cors, &options.host_whitelist)),
             client_cert_auth: options.client_cert_auth,
@@ -433,6 +433,13 @@ impl ConnectionServices {
             return Box::pin(async move {
                 Ok(services.serve_json(reserved, request.map(Body::new)).await)
             });
+        }
+        if !endpoints::is_listed(request.uri().path()) {
+            let response = endpoints::not_found(&request).map(Body::new);
+            return Box::pin(async { Ok(response) });
+        }
+        if self.scope == Scope::Probes {
+            request.extensions_mut().insert(AtMetricsUrl);
         }
         request.extensions_mut().insert(Origin::new(self.client.address(), Protocol::Http));
         let reply = services.endpoints.clone().call(request);

@@ -245,6 +245,7 @@ async fn quota_status(service: &Service, command: &QuotaCommand, error: Error) -
 
 fn visible_quotas(service: &Service, state: &Snapshot) -> Vec<pb::Quota> {
     let is_root = service.permit(state, Access::Root).is_ok();
+    let shows_znodes = service.permit_znodes(state).is_ok();
     let is_caller =
         |user: &str| matches!(service.caller(), Some(Caller::User { name, .. }) if name == user);
     let mut quotas = Vec::new();
@@ -263,7 +264,7 @@ fn visible_quotas(service: &Service, state: &Snapshot) -> Vec<pb::Quota> {
             add(Kind::Prefix, prefix, quota.limits, quota.keys, quota.bytes);
         }
     }
-    for quota in state.tree().quotas().take_while(|_| is_root) {
+    for quota in state.tree().quotas().take_while(|_| shows_znodes) {
         let max = |limit: Option<Limit>| limit.map(|limit| limit.max as u64);
         let limits = QuotaLimits { count: max(quota.count_limit), bytes: max(quota.byte_limit) };
         add(Kind::Subtree, &quota.path, limits, quota.usage.count as u64, quota.usage.bytes as u64);

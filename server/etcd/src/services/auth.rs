@@ -8,7 +8,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::authpb::permission::Type;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_kv::ReadPoint;
-use tenure_store::{Access, Caller, Permission, ROOT, Snapshot, UserCommand};
+use tenure_store::{Access, Caller, Permission, ROOT, Snapshot, User, UserCommand};
 use tonic::{Request, Response, Status};
 
 use crate::convert::{NO_PASSWORD_USER, permission, to_status};
@@ -39,6 +39,11 @@ impl AuthService {
         ))
     }
 
+    /// Checks a change that could make the caller root, now or once authentication is enabled.
+    async fn permit_promotion<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        self.handle.for_request(request).service.permit_promotion().await.map_err(to_status)
+    }
+
     /// Makes a linearizable read. Returns the state, and the header for a response from that state.
     async fn read<T>(
         &self,
@@ -58,6 +63,7 @@ impl AuthService {
         request: Request<pb::AuthEnableRequest>,
     ) -> Result<Response<pb::AuthEnableResponse>, Status> {
         self.handle.admit(&request)?;
+        self.permit_promotion(&request).await?;
         let revision =
             self.handle.for_request(&request).service.enable_auth().await.map_err(to_status)?;
         let header = Some(self.handle.header(revision));
@@ -164,6 +170,10 @@ impl AuthService {
         let pb::AuthUserChangePasswordRequest { name, password, hashed_password } =
             request.get_ref().clone();
         self.permit_root(&request).await?;
+        let has_root_role = |user: &User| user.roles.iter().any(|role| role == ROOT);
+        if self.handle.service.users().borrow().user(&name).is_some_and(has_root_role) {
+            self.permit_promotion(&request).await?;
+        }
         let password = self.hash(password, &hashed_password).await?;
         let header = self.change(&request, UserCommand::ChangePassword { name, password }).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
@@ -174,6 +184,9 @@ impl AuthService {
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
         let pb::AuthUserGrantRoleRequest { user, role } = request.get_ref().clone();
+        if role == ROOT {
+            self.permit_promotion(&request).await?;
+        }
         let header = self.change(&request, UserCommand::GrantRole { user, role }).await?;
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }

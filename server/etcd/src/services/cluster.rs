@@ -106,6 +106,10 @@ async fn make(
             "this member follows an etcd: send membership changes to an etcd member",
         ));
     }
+    // The leader sends its whole state to a member's URLs.
+    if matches!(change, MemberChange::Add { .. } | MemberChange::Update { .. }) {
+        handle.service.permit_promotion().await.map_err(to_status)?;
+    }
     handle.service.change_members(change, force).await.map_err(to_status)?;
     Ok((
         handle.responder_now().cluster_header(),

@@ -197,7 +197,9 @@ impl MaintenanceService {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<SnapshotStream>, Status> {
         self.handle.admit(&request)?;
-        let (state, responder) = self.handle.for_request(&request).state_for_root().await?;
+        let handle = self.handle.for_request(&request);
+        let (state, responder) = handle.state_for_root().await?;
+        handle.service.permit_znodes(&state).map_err(to_status)?;
         let state = self.handle.service.without_lost_history(state).await.map_err(to_status)?;
         let state = state.map_err(|lost| {
             Status::failed_precondition(format!(

@@ -9,7 +9,7 @@ use tenure_store::znodes::{Kind, TreeCommand};
 use tenure_store::{Access, Rejection, Snapshot};
 use tokio::time::timeout;
 
-use crate::activity::{Address, Load, LoadRow, Origin, escape_key, note};
+use crate::activity::{Address, Load, LoadRow, Origin, Protocol, escape_key, note};
 use crate::error::Error;
 use crate::service::{CountWatches, Executed, Service};
 
@@ -50,6 +50,8 @@ impl Service {
     }
 
     /// Returns the load of this member's clients, and the time over which requests were counted.
+    /// The rows of ZooKeeper's clients have no paths and no users, unless the caller [may see all
+    /// znodes](Self::permit_znodes).
     ///
     /// # Errors
     ///
@@ -58,6 +60,8 @@ impl Service {
         self.permit_root()?;
         // The state only tells the leases' keys, so the report does not wait for a long entry.
         let state = timeout(STATE_TIMEOUT, self.state()).await.ok().transpose()?.map(|it| it.0);
+        let shows_znodes = self.is_auth_enabled() && self.permit_root().is_ok()
+            || state.as_ref().is_some_and(|state| self.permit_znodes(state).is_ok());
         let service = self.clone();
         let report = self.pool().run_promptly(move || {
             let mut table = service.watches().census().count();
@@ -82,6 +86,9 @@ impl Service {
                 );
             }
             rows.extend(table.rows().cloned());
+            if !shows_znodes {
+                rows.iter_mut().for_each(hide_znodes);
+            }
             rows.sort_by(|a, b| (&a.origin, &a.prefix).cmp(&(&b.origin, &b.prefix)));
             Executed { response: (rows, window), revision: state.map_or(0, |it| it.revision()) }
         });
@@ -98,18 +105,24 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// Fails if the caller is not root, too many scans wait, or the linearizable read fails.
+    /// Fails if the caller is not root, too many scans wait, or the linearizable read fails. Also
+    /// fails if there are such znodes, and the caller [may not see them](Self::permit_znodes).
     pub async fn held_keys(&self, name: Bytes) -> Result<Executed<(Vec<HeldKey>, u64)>, Error> {
         note(|record| record.key = name.clone());
         let permit = self.pool().hash_permit().await?;
         let state = self.read().await?.state;
         self.permit(&state, Access::Root)?;
+        let may_see_znodes = self.permit_znodes(&state);
         let revision = state.revision();
         let scan = self.pool().run(move || {
             let _permit = permit;
             find_held(&state, &name)
         });
         let (mut held, count) = scan.await?;
+        // A list without the znodes would report a held lock as free.
+        if held.iter().any(|key| matches!(key.owner, Owner::Session(_))) {
+            may_see_znodes?;
+        }
         for key in &mut held {
             key.holder = self.holder(key.owner);
         }
@@ -158,12 +171,23 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// The same as for [`Self::execute`].
+    /// The same as for [`Self::permit_znodes`] and [`Self::execute`].
     pub async fn end_session(&self, id: i64) -> Result<Executed<bool>, Error> {
-        let exists = self.read().await?.state.tree().session(id).is_some();
+        let state = self.read().await?.state;
+        self.permit_znodes(&state)?;
+        let exists = state.tree().session(id).is_some();
+        drop(state);
         let Executed { revision, .. } = self.execute(TreeCommand::EndSession(id), 0).await?;
         note(|record| record.is_applied = exists);
         Ok(Executed { response: exists, revision })
+    }
+}
+
+fn hide_znodes(row: &mut LoadRow) {
+    if row.origin.protocol == Protocol::ZooKeeper {
+        row.origin.user = None;
+        row.prefix = Box::default();
+        row.is_coarse = true;
     }
 }
 

@@ -8,3 +8,4 @@ pub(crate) mod leases;
 pub(crate) mod reads;
 pub(crate) mod space;
 mod writes;
+mod znodes;

@@ -40,7 +40,8 @@ impl SpaceReport {
 }
 
 impl Service {
-    /// Reports on this member's current state. Only root sees znodes, which have ACLs of their own.
+    /// Reports on this member's current state. Znodes are left out unless the caller [may see them
+    /// all](Self::permit_znodes).
     ///
     /// # Errors
     ///
@@ -51,10 +52,10 @@ impl Service {
         let permit = self.pool().hash_permit().await?;
         let (state, _) = self.state().await?;
         self.permit_prefix(&state, &query.prefix)?;
-        let is_root = self.permit(&state, Access::Root).is_ok();
+        let includes_znodes = self.permit_znodes(&state).is_ok();
         let report = self.pool().run(move || {
             let _permit = permit;
-            SpaceReport::new(&state, &query, is_root)
+            SpaceReport::new(&state, &query, includes_znodes)
         });
         Ok(report.await?)
     }

@@ -1,17 +1,16 @@
 //! The four-letter words, which health checks and monitoring send instead of a handshake.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tenure_service::Error;
-use tenure_service::activity::escape_key;
-use tenure_store::znodes::{Session, is_valid_path};
+use tenure_store::znodes::Session;
 
 use super::config_node::{self, server_id};
 use super::monitoring::{self, VERSION, load, mode};
+use super::public_paths::{Port, PublicPaths};
 use super::shared::{LastResponse, Peer, Server};
 use super::statistics::{Statistics, Summary};
 use crate::wire::opcode;
@@ -19,7 +18,7 @@ use crate::wire::opcode;
 pub(super) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 /// All four-letter words that ZooKeeper defines.
-const WORDS: [&str; 18] = [
+pub const WORDS: [&str; 18] = [
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst",
     "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
 ];
@@ -45,7 +44,7 @@ pub(super) async fn respond(server: &Arc<Server>, word: [u8; 4]) -> Option<Strin
         "stat" => summary(server, &format!("Clients:\n{}", connections(server, false))),
         "mntr" => {
             let line = |(key, value)| format!("zk_{key}\t{value}\n");
-            monitoring::values(server).await.into_iter().map(line).collect()
+            monitoring::values(server, Port::Clients).await.into_iter().map(line).collect()
         }
         "conf" => configuration(server),
         "cons" => connections(server, true),
@@ -124,16 +123,11 @@ fn watches(server: &Server) -> String {
     )
 }
 
-/// Returns a watched path as text. A client can watch an invalid path, such as one with a newline.
-pub(super) fn printable(path: &[u8]) -> Cow<'_, str> {
-    let valid = str::from_utf8(path).ok().filter(|_| is_valid_path(path));
-    valid.map_or_else(|| escape_key(path), Into::into)
-}
-
 /// Lists the watched paths of each session or, if `by_path`, the watching sessions of each path.
 async fn list_watches(server: &Arc<Server>, by_path: bool) -> Result<String, Error> {
     let pool = server.service.pool();
     let permit = pool.hash_permit().await?;
+    let mut public = PublicPaths::new(server, Port::Clients);
     let mut watchers = Vec::new();
     server.for_each_watcher(|session, paths| watchers.push((session, paths)));
     let text = pool.run(move || {
@@ -142,7 +136,7 @@ async fn list_watches(server: &Arc<Server>, by_path: bool) -> Result<String, Err
         for (session, paths) in watchers {
             let session = format!("{session:#x}");
             for path in paths {
-                let path = printable(&path);
+                let path = public.show(&path);
                 let (group, item) = if by_path { (&*path, &*session) } else { (&*session, &*path) };
                 let _ = write!(groups.entry(group.to_owned()).or_default(), "\n\t{item}");
             }
@@ -157,6 +151,7 @@ async fn list_watches(server: &Arc<Server>, by_path: bool) -> Result<String, Err
 async fn dump(server: &Server) -> Result<String, Error> {
     let permit = server.service.pool().read_permit().await?;
     let tree = server.lock().processor.tree().clone();
+    let mut public = PublicPaths::new(server, Port::Clients);
     let text = server.service.pool().run(move || {
         let mut text =
             format!("SessionTracker dump:\nGlobal Sessions({}):\n", tree.session_count());
@@ -176,7 +171,7 @@ async fn dump(server: &Server) -> Result<String, Error> {
         for id in owners() {
             let _ = writeln!(text, "{id:#x}:");
             for path in tree.ephemerals(id) {
-                let _ = writeln!(text, "\t{}", String::from_utf8_lossy(path));
+                let _ = writeln!(text, "\t{}", public.show(path));
             }
         }
         drop(permit);

@@ -9,6 +9,7 @@ mod connection;
 mod monitoring;
 mod ports;
 mod proposal;
+mod public_paths;
 mod records;
 mod shared;
 mod statistics;
@@ -16,10 +17,11 @@ mod statistics;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use tenure_service::{AuthReadiness, Service, TreeUpdate};
+use tenure_service::{Service, TreeUpdate};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 
+pub use self::admin::WORDS;
 pub use self::config_node::advertise;
 pub use self::ports::{Bind, Listeners, Ports};
 use self::shared::Server;
@@ -42,6 +44,12 @@ pub fn serve(
         tracing::warn!(
             "ACLs are not checked: every ZooKeeper client of this member can read and change all \
              znodes (remove --zookeeper-skip-acl)"
+        );
+    }
+    if options.expose_znodes {
+        tracing::warn!(
+            "protected znodes are exposed to clients without a login (remove \
+             --zookeeper-expose-znodes)"
         );
     }
     let server = Arc::new(Server::new(service.clone(), options));
@@ -70,15 +78,6 @@ pub fn serve(
 }
 
 async fn warn_of_auth(service: Service) {
-    let knows_users =
-        service.auth_readiness().clone().wait_for(|it| *it == AuthReadiness::Yes).await.is_ok();
-    if knows_users && !service.is_auth_enabled() && !service.requires_auth() {
-        tracing::warn!(
-            "etcd authentication is disabled: any client of the etcd port can save a snapshot, \
-             which has all znodes whatever their ACLs (enable authentication, or restrict access \
-             to that port)"
-        );
-    }
     if service.users().clone().wait_for(tenure_store::Users::is_enabled).await.is_ok() {
         tracing::warn!(
             "etcd authentication does not cover the ZooKeeper port: znodes are protected only by \

@@ -6,8 +6,8 @@ use std::fmt::Display;
 
 use tenure_service::AuthReadiness;
 use tenure_service::admission::fd_budget;
-use tenure_store::znodes::perms;
 
+use super::public_paths::{Port, PublicPaths};
 use super::shared::Server;
 use super::statistics::{MAX_NAMESPACES, Statistics, Summary, namespace};
 
@@ -46,7 +46,7 @@ pub(super) fn load(server: &Server) -> (u64, f64, u64, usize) {
 }
 
 /// Returns the keys of `mntr`, without their prefix, and their values.
-pub(super) async fn values(server: &Server) -> Vec<(String, String)> {
+pub(super) async fn values(server: &Server, port: Port) -> Vec<(String, String)> {
     let statistics = server.lock().statistics.clone();
     let mode = mode(server);
     let mut report = Report(Vec::new());
@@ -57,8 +57,10 @@ pub(super) async fn values(server: &Server) -> Vec<(String, String)> {
     }
     report.put_clients(server, &statistics);
     report.put_log(server, &statistics);
-    report.put_quotas(server, &statistics);
-    report.put_namespaces(server, &statistics);
+    if PublicPaths::new(server, port).has_top_level() {
+        report.put_quotas(server, &statistics);
+        report.put_namespaces(&statistics);
+    }
     if mode == "leader" {
         report.put_leader(server, &statistics).await;
     }
@@ -163,14 +165,8 @@ impl Report {
         }
     }
 
-    /// Adds the writes to each top-level znode, unless that would reveal protected names.
-    fn put_namespaces(&mut self, server: &Server, statistics: &Statistics) {
-        let root = server.lock().processor.tree().get(b"/").cloned();
-        let is_public = server.options.required_schemes.is_empty()
-            && root.is_some_and(|root| root.permits(&[], perms::READ));
-        if !is_public && !server.options.allows_word("dump") {
-            return;
-        }
+    /// Adds the writes to each top-level znode.
+    fn put_namespaces(&mut self, statistics: &Statistics) {
         for (name, it) in BTreeMap::from_iter(&statistics.written) {
             let name = String::from_utf8_lossy(name);
             let values = [it.average(), it.min, it.max, it.count, it.sum];

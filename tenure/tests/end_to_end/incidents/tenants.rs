@@ -87,8 +87,8 @@ async fn the_usage_of_quotas_is_exported() {
     }
     let scrape = Scrape::from_port(site.cluster.members[0].client_port).await;
     for (labels, expected) in [
-        (r#"kind="prefix",name="/app/""#, [1, 5, 10, 12]),
-        (r#"kind="subtree",name="/solr""#, [1, 7, 3, 9]),
+        (r#"kind="prefix",name="hidden-1""#, [1, 5, 10, 12]),
+        (r#"kind="subtree",name="hidden-1""#, [1, 7, 3, 9]),
     ] {
         let names = ["used_keys", "limit_keys", "used_bytes", "limit_bytes"];
         assert_eq!(names.map(|it| scrape.sum(&format!("tenure_quota_{it}"), labels)), expected);

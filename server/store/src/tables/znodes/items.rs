@@ -292,6 +292,7 @@ impl Table for Tree {
             (rebuilt.sum, rebuilt.node_bytes) == (self.sum, self.node_bytes),
             "the sums are those of the znodes"
         );
+        assert_eq!(rebuilt.protected_count, self.protected_count, "the protected znodes");
         let quotas = Quota::of_znodes(nodes.iter().map(|node| (node.path(), node.data())));
         assert!(self.quotas().eq(&quotas), "the quotas are those of the znodes");
         let indexes =

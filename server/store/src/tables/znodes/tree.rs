@@ -33,6 +33,9 @@ const MIN_BULK_EPHEMERALS: usize = 64;
 
 const SESSION_DOMAIN: u64 = 21;
 
+/// The only entry in the ACL that `/zookeeper/config` has at first.
+const READ_ONLY: AclEntry<'static> = AclEntry { perms: perms::READ, ..AclEntry::OPEN };
+
 /// The password with which a client resumes its session.
 pub type Password = [u8; 16];
 
@@ -125,6 +128,8 @@ pub struct Tree {
     /// The sum of the hashes of all znodes and sessions.
     pub(super) sum: u64,
     pub(super) node_bytes: u64,
+    /// The number of znodes that are [protected](is_protected).
+    pub(super) protected_count: usize,
     pub(super) deletions: Deletions,
     /// The cumulative size of the znode versions that this member has replaced or removed, in
     /// bytes.
@@ -136,7 +141,7 @@ pub struct Tree {
 impl Default for Tree {
     fn default() -> Tree {
         let mut tree = Tree::without_root(FIRST_ZXID);
-        let read_only = Acl::new([AclEntry { perms: perms::READ, ..AclEntry::OPEN }]);
+        let read_only = Acl::new([READ_ONLY]);
         for (path, num_children) in BUILT_IN.into_iter().zip([1, 2, 0, 0]) {
             let (acl, version) =
                 if path == CONFIG_PATH { (&read_only.0[..], -1) } else { (&[][..], 0) };
@@ -249,6 +254,11 @@ impl Tree {
         self.nodes.len()
     }
 
+    /// Whether a client has given any znode an ACL other than the open one.
+    pub fn has_protected_nodes(&self) -> bool {
+        self.protected_count > 0
+    }
+
     /// The number of ephemeral znodes.
     pub fn ephemeral_count(&self) -> usize {
         self.ephemerals.len()
@@ -304,6 +314,7 @@ impl Tree {
             quotas: Quotas::default(),
             sum: 0,
             node_bytes: 0,
+            protected_count: 0,
             replaced_bytes: 0,
             max_acl_bytes: 0,
             deletions,
@@ -319,6 +330,7 @@ impl Tree {
         }
         self.sum = self.sum.wrapping_add(node.hash());
         self.node_bytes += node.size_bytes();
+        self.protected_count += usize::from(is_protected(node));
         self.max_acl_bytes = self.max_acl_bytes.max(node.acl_bytes());
         if let Kind::Ephemeral(session) = node.kind() {
             self.ephemerals.insert((session, Bytes::copy_from_slice(node.path())));
@@ -351,7 +363,7 @@ impl Tree {
         // again is less work. The old indexes are freed with the last copy of the tree.
         let (owned, others) = self.nodes.partition(self.ephemerals(session).map(|path| &path[..]));
         let before_bytes = std::mem::take(&mut self.node_bytes);
-        (self.nodes, self.ephemerals, self.due) = Default::default();
+        (self.nodes, self.ephemerals, self.due, self.protected_count) = Default::default();
         self.sum = self.sessions.values().fold(0, |sum, session| sum.wrapping_add(session.hash()));
         // The quotas have counted the remaining znodes already.
         let quotas = std::mem::take(&mut self.quotas);
@@ -376,6 +388,7 @@ impl Tree {
     fn unindex(&mut self, node: &Node) {
         self.sum = self.sum.wrapping_sub(node.hash());
         self.node_bytes -= node.size_bytes();
+        self.protected_count -= usize::from(is_protected(node));
         self.replaced_bytes += node.size_bytes();
         if let Kind::Ephemeral(session) = node.kind() {
             self.ephemerals.remove(&(session, Bytes::copy_from_slice(node.path())));
@@ -428,4 +441,10 @@ impl Tree {
             list.pop_front();
         }
     }
+}
+
+/// Whether a znode has an ACL other than the open one, or than the one it was built in with. What
+/// the ACL grants is not examined, because that takes time in proportion to its length.
+fn is_protected(node: &Node) -> bool {
+    node.acl_bytes() > 0 && !(node.path() == CONFIG_PATH && node.acl().eq([READ_ONLY]))
 }

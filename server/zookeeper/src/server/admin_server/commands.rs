@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use tenure_service::Error;
 
 use crate::options::DEFAULT_WORDS;
-use crate::server::admin::{NOT_SERVING, printable};
+use crate::server::admin::NOT_SERVING;
 use crate::server::config_node::server_id;
 use crate::server::monitoring::{self, VERSION, load, mode};
+use crate::server::public_paths::{Port, PublicPaths};
 use crate::server::shared::{Peer, Server};
 use crate::server::statistics::Summary;
 use crate::wire::opcode;
@@ -99,7 +100,7 @@ fn configuration(server: &Server) -> Value {
 }
 
 async fn monitor(server: &Server) -> Value {
-    let values = monitoring::values(server).await.into_iter();
+    let values = monitoring::values(server, Port::Admin).await.into_iter();
     values
         .map(|(key, text)| (key, text.parse().map_or(Value::String(text), Value::Number)))
         .collect()
@@ -201,6 +202,7 @@ async fn list(
     let pool = server.service.pool();
     let permit = pool.hash_permit().await?;
     let tree = server.lock().processor.tree().clone();
+    let mut public = PublicPaths::new(server, Port::Admin);
     let mut watchers = Vec::new();
     if word != "dump" {
         server.for_each_watcher(|session, paths| watchers.push((session, paths)));
@@ -209,7 +211,7 @@ async fn list(
         let _permit = permit;
         let mut groups = BTreeMap::<String, Vec<Value>>::new();
         let mut add = |session: i64, path: &[u8]| {
-            let path = printable(path).into_owned();
+            let path = public.show(path).into_owned();
             let (group, item) = if word == "wchp" {
                 (path, session.into())
             } else {
