@@ -71,6 +71,7 @@ mod recipes;
 mod restarts;
 mod rollback;
 mod root_password;
+mod routes;
 mod serializable;
 mod sockets;
 mod streams;
