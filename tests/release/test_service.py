@@ -32,6 +32,15 @@ def test_units_are_valid(machine):
     machine.shell(f"systemd-analyze verify --man=no {units}")
 
 
+def test_settings_are_not_world_readable(machine):
+    """That holds after an installation, and after an upgrade that finds the former mode."""
+    show = "stat --format '%a %U:%G' /etc/default/tenure"
+    assert machine.shell(show) == "640 root:tenure"
+    machine.shell("chmod 644 /etc/default/tenure; chgrp root /etc/default/tenure")
+    machine.shell("dpkg --install tenure_*.deb")
+    assert machine.shell(show) == "640 root:tenure"
+
+
 def test_data_survives_a_restart(machine):
     """The service is ready, with its data, when `systemctl restart` returns."""
     machine.shell("systemctl restart tenure")
