@@ -55,14 +55,14 @@ VALID = {
 }
 
 
-def render(values, check=True):
-    command = [helm(), "template", "db", CHART, "--namespace=default", "--values=-"]
+def render(values, check=True, flags=("--set=rootPasswordSecret=root",)):
+    command = [helm(), "template", "db", CHART, "--namespace=default", "--values=-", *flags]
     return run(*command, input=f"{{ {values} }}", check=check)
 
 
 def test_lint_finds_nothing():
     """`helm lint --strict` accepts the chart."""
-    run(helm(), "lint", "--strict", CHART)
+    run(helm(), "lint", "--strict", CHART, "--set=rootPasswordSecret=root")
 
 
 @pytest.mark.parametrize(("values", "message"), INVALID.values(), ids=INVALID)
@@ -82,5 +82,37 @@ def test_valid_values_are_rendered(values, text):
 def test_an_upgrade_renders_like_an_installation_without_hooks():
     """GitOps tools render every revision as an installation, and may run no hooks."""
     values = "snapshots.enabled=true,backup.url=s3://bucket/db,backup.keySecret=key"
-    command = [helm(), "template", "db", CHART, "--set", values]
+    command = [helm(), "template", "db", CHART, "--set", values, "--set=rootPasswordSecret=root"]
     assert output(*command, "--is-upgrade") == output(*command, "--no-hooks")
+
+
+@pytest.mark.parametrize(
+    ("values", "is_accepted"),
+    [
+        ("", False),
+        ("tls: { serverSecret: server, clientCertAuth: false }", False),
+        ("tls: { peerSecret: peer }", False),
+        ("tls: { serverSecret: server }", True),
+        ("rootPasswordSecret: root", True),
+        ("allowAnonymous: true", True),
+    ],
+)
+def test_an_installation_needs_a_login(values, is_accepted):
+    """A new cluster is open to all pods only if a value says so."""
+    result = render(values, check=False, flags=())
+    assert (result.returncode == 0) == is_accepted
+    assert ("would need no login" in result.stderr) != is_accepted
+
+
+def test_an_upgrade_adds_no_login():
+    """The default values, which an older release has, lock no client out."""
+    manifests = render("", flags=["--is-upgrade"]).stdout
+    assert manifests == render("allowAnonymous: true", flags=()).stdout
+    assert "--root-password-file" not in manifests
+
+
+@pytest.mark.parametrize(("group", "mode"), [("10001", "0440"), ("null", "0644")])
+def test_secrets_are_world_readable_only_if_the_pod_has_no_group(group, mode):
+    """Without fsGroup, a pod that does not run as root could not read them otherwise."""
+    manifests = render(f"podSecurityContext: {{ fsGroup: {group} }}").stdout
+    assert f'secretName: "root", defaultMode: {mode}' in manifests

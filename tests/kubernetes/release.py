@@ -42,6 +42,7 @@ class Release(Namespace):
         self.values = {
             "image": {"repository": "localhost/tenure", "tag": "latest", "pullPolicy": "Never"},
             "resources": {"requests": {"cpu": "40m", "memory": "64Mi"}},
+            "allowAnonymous": True,
         }
         self.service = f"{NAME}.{name}.svc.cluster.local"
         self.domain = f"{NAME}-headless.{name}.svc.cluster.local"

@@ -124,6 +124,15 @@ def test_authentication_is_required_from_the_start(db):
     db.run_cron_job("hourly")
 
 
+def test_an_upgrade_without_the_value_for_anonymous_clients_keeps_them(db):
+    """An installation needs a login, but the values of an older chart still upgrade."""
+    with pytest.raises(CommandFailed, match="would need no login"):
+        db.upgrade(allowAnonymous=False)
+    db.deploy(allowAnonymous=True)
+    with db.available():
+        db.deploy(allowAnonymous=False, extraArgs=[])
+
+
 def test_an_upgrade_enables_authentication(db):
     """An upgrade enables authentication, while a client that knows the password writes."""
     secret = root_password(db)

@@ -66,6 +66,10 @@ tls:
 # create that user and enable authentication.
 rootPasswordSecret: ""
 
+# An installation needs rootPasswordSecret or client certificates. Set this instead to let every pod
+# that reaches the service read and change all data. It does not disable authentication.
+allowAnonymous: false
+
 # The members' volumes, which the chart never deletes. Kubernetes refuses to change these values of
 # an existing StatefulSet.
 persistence:

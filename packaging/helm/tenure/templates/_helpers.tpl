@@ -38,6 +38,11 @@ annotations: {{ toJson . }}
 {{- define "tenure.clientScheme" -}}{{ if .Values.tls.serverSecret }}https{{ else }}http{{ end }}{{- end -}}
 {{- define "tenure.peerScheme" -}}{{ if .Values.tls.peerSecret }}https{{ else }}http{{ end }}{{- end -}}
 
+{{/* Not empty if clients need a password or a certificate. */}}
+{{- define "tenure.requiresLogin" -}}
+{{- if or .Values.rootPasswordSecret (and .Values.tls.serverSecret .Values.tls.clientCertAuth) }}true{{ end -}}
+{{- end -}}
+
 {{/* The URL of the service, which routes only to members that are ready. */}}
 {{- define "tenure.endpoint" -}}
 {{ include "tenure.clientScheme" . }}://{{ include "tenure.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ .Values.ports.client }}
@@ -124,11 +129,15 @@ env:
 {{- end }}
 {{- end -}}
 
-{{/* The volumes for the same dictionary. */}}
+{{/*
+The volumes for the same dictionary, which is given as `secrets`. The files belong to root, so
+without fsGroup the pod can read them only if everybody can.
+*/}}
 {{- define "tenure.secretVolumes" -}}
-{{- range $volume, $secret := . }}
+{{- $mode := (.root.Values.podSecurityContext).fsGroup | empty | ternary "0644" "0440" }}
+{{- range $volume, $secret := .secrets }}
 {{- if $secret }}
-- { name: {{ $volume }}, secret: { secretName: {{ quote $secret }} } }
+- { name: {{ $volume }}, secret: { secretName: {{ quote $secret }}, defaultMode: {{ $mode }} } }
 {{- end }}
 {{- end }}
 {{- end -}}

@@ -33,6 +33,6 @@ spec:
                 {{- include "tenure.items" .Values.extraVolumeMounts | indent 16 }}
           volumes:
             - { name: tmp, emptyDir: {} }
-            {{- include "tenure.secretVolumes" $secrets | indent 12 }}
+            {{- include "tenure.secretVolumes" (dict "root" . "secrets" $secrets) | indent 12 }}
             {{- include "tenure.items" .Values.extraVolumes | indent 12 }}
 {{- end }}

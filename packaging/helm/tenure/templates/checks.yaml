@@ -32,4 +32,11 @@
 {{- if and (eq .recovery.from "survivors") .recovery.extraArgs }}
   {{- fail "recovery.from=survivors takes no recovery.extraArgs; remove them" }}
 {{- end }}
+{{- /*
+The chart generates no password. GitOps tools render every revision as an installation, and an
+installation may find the volumes of an earlier one, so a new password could lock clients out.
+*/}}
+{{- if and $.Release.IsInstall (not (include "tenure.requiresLogin" $)) (not .allowAnonymous) }}
+  {{- fail "the cluster would need no login: run `kubectl create secret generic NAME --from-literal password=PASSWORD`, and set rootPasswordSecret=NAME. For an existing cluster whose clients do not log in, set allowAnonymous=true" }}
+{{- end }}
 {{- end }}

@@ -17,7 +17,8 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-headless
-  # Pods start in parallel, because no member is ready before a majority runs.
+  # Pods start in parallel, because no member is ready before a majority runs. An update then also
+  # replaces a broken pod, except with the feature gate MaxUnavailableStatefulSet of Kubernetes 1.35.
   podManagementPolicy: Parallel
   # With an explicit partition, a deleted pod comes back with the newest template, even if the
   # rolling update has not reached it.
@@ -124,7 +125,7 @@ spec:
         {{- include "tenure.items" .Values.extraContainers | indent 8 }}
       volumes:
         - { name: tmp, emptyDir: {} }
-        {{- include "tenure.secretVolumes" $secrets | indent 8 }}
+        {{- include "tenure.secretVolumes" (dict "root" . "secrets" $secrets) | indent 8 }}
         {{- include "tenure.items" .Values.extraVolumes | indent 8 }}
   volumeClaimTemplates:
     - metadata: { name: data }

@@ -88,7 +88,7 @@ spec:
                 {{- include "tenure.secretMounts" (dict "root" $.Values.rootPasswordSecret "admin" $.Values.tls.adminSecret "server" $.Values.tls.serverSecret) | indent 16 }}
           volumes:
             - { name: snapshots, persistentVolumeClaim: { claimName: {{ $name }}-snapshots } }
-            {{- include "tenure.secretVolumes" (dict "root" $.Values.rootPasswordSecret "admin" $.Values.tls.adminSecret) | indent 12 }}
+            {{- include "tenure.secretVolumes" (dict "root" $ "secrets" (dict "root" $.Values.rootPasswordSecret "admin" $.Values.tls.adminSecret)) | indent 12 }}
             {{- with $.Values.tls.serverSecret }}
             - name: server
               secret: { secretName: {{ quote . }}, items: [{ key: ca.crt, path: ca.crt }] }
