@@ -119,7 +119,7 @@ def test_files_written_under_load(sandbox, compression):
 
     # Tenure deletes emptied containers 30 seconds after the import, so the comparison and the
     # snapshot come first.
-    cluster = Cluster(sandbox, 3, zookeeper=True).start()
+    cluster = Cluster(sandbox, 3, "--zookeeper-expose-znodes", zookeeper=True).start()
     first, _, third = cluster.members
     assert "digest matches" in import_files(cluster, zookeeper)
     assert "Zxid: 0x9000" in four_letter_word(first.zookeeper_address, "srvr")

@@ -14,6 +14,8 @@ DATA_BYTES = MAX_BYTES - 100
 
 def start_tenure(sandbox):
     flags = [f"--zookeeper-max-request-bytes={MAX_BYTES}", "--snapshot-count=50"]
+    # A case saves a snapshot of znodes with ACLs, without a login.
+    flags.append("--zookeeper-expose-znodes")
     return Cluster(sandbox, 3, *flags, zookeeper=True).start()
 
 

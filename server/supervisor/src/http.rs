@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
-use hyper::body::Bytes;
-use hyper::header::{AUTHORIZATION, CONNECTION, HOST};
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{AUTHORIZATION, CONNECTION, HOST, ORIGIN};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
@@ -82,8 +82,12 @@ async fn respond(socket: Socket, tls: Option<Arc<Tls>>, handler: Handler) -> Opt
         Some(tls) => tls.accept(socket).await.ok()?,
         None => Stream::Plain(socket),
     };
-    let service = service_fn(move |request| {
-        let (code, body) = handler(request.uri());
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (code, body) = if request.headers().contains_key(ORIGIN) {
+            (StatusCode::FORBIDDEN, "web pages may not send requests to this port\n".to_owned())
+        } else {
+            handler(request.uri())
+        };
         let mut response = Response::new(body);
         *response.status_mut() = code;
         ready(Ok::<_, Infallible>(response))

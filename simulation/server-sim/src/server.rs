@@ -493,6 +493,8 @@ impl Server {
             },
             zookeeper: tenure_zookeeper::Options {
                 linearizable_reads: self.plan.has(Feature::LinearizableZnodeReads),
+                // A znode has an ACL, and the operator does not always log in.
+                expose_znodes: true,
                 ..tenure_zookeeper::Options::default()
             },
             records: RecordOptions { audit: self.audit.clone(), tracer: None },

@@ -119,6 +119,10 @@ async fn a_waiting_process_answers_probes_and_exits_on_sigterm() {
     await_log(&first, "a bootstrap needs all members").await;
     let port = deployment.client_port(1) + 1;
     assert_eq!(http::get(port, "/livez").await.0, 200);
+    for (port, path) in [(port, "/livez"), (deployment.first_port + 1, "/status")] {
+        let page = "Origin: http://a.org\r\n";
+        assert_eq!(crate::gateway::send(port, "GET", path, page, "").await.0, 403, "{path}");
+    }
     assert!(http::get(port, "/readyz").await.1.contains("n2 does not respond"));
     first.signal(Signal::TERM);
     assert!(first.ended().await.success());

@@ -73,6 +73,9 @@ async fn respond(
 ) -> Result<Response<Body>, Infallible> {
     let version = request.headers().get(SERVER_VERSION).cloned();
     let mut response = match (request.method(), request.uri().path()) {
+        _ if request.headers().contains_key(hyper::header::ORIGIN) => {
+            error(StatusCode::BAD_REQUEST, "web pages may not send requests to this port")
+        }
         (&Method::GET, "/version") => own_version(&shared),
         (&Method::GET, "/members") => members(&shared),
         (&Method::GET, "/members/hashkv") if request.headers().contains_key(TENURE) => {

@@ -150,7 +150,7 @@ async fn no_http_port_serves_a_web_page_by_default() {
     let site = Site::start(&[]).await;
     let client = site.cluster.members[0].client();
     client.put("k", "v").await.expect("a put");
-    let [client_port, metrics_port, admin_port, _] = site.http_ports();
+    let [client_port, metrics_port, admin_port, peer_port] = site.http_ports();
     let key = json!({ "key": "aw==" }).to_string();
     for (port, line) in [
         (client_port, "POST /v3/kv/range"),
@@ -173,5 +173,8 @@ async fn no_http_port_serves_a_web_page_by_default() {
         assert!(!response.starts_with("HTTP/1.1 403"), "{line}: {response}");
         assert!(!response.contains("access-control-allow-origin"), "{line}: {response}");
     }
+    // etcd would take 403 for its removal from the cluster.
+    let response = http(peer_port, "GET /members", "Origin: http://a.org\r\n", "").await;
+    assert!(response.starts_with("HTTP/1.1 400"), "{response}");
     assert!(client.get("k").await.expect("a read").is_some());
 }
