@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use tenure_migrate::{EtcdLock, Layout, MigrateError};
+use tenure_migrate::{EtcdLock, Layout, Loss, MigrateError};
 use tenure_server::FLAG_NAMES;
 
 use crate::{stderr, stdout};
@@ -20,6 +20,8 @@ pub(crate) enum MigrateCommand {
         /// The --max-learners of the member
         #[arg(long, value_name = "COUNT", default_value_t = 1)]
         max_learners: usize,
+        #[command(flatten)]
+        take_over: TakeOverArguments,
     },
     /// Export a stopped member's data as an etcd data directory with the same ids
     Export {
@@ -31,12 +33,38 @@ pub(crate) enum MigrateCommand {
         /// Export for the member with this name [default: the owner of the source directory]
         #[arg(long, value_name = "NAME")]
         member: Option<String>,
+        /// Accept that the znodes are left out, which etcd cannot serve
+        #[arg(long)]
+        skip_znodes: bool,
+        /// Accept that the quotas and write rates are left out, which etcd does not have
+        #[arg(long)]
+        skip_quotas: bool,
     },
     /// Remove the etcd files that a migration has kept; the member may be running
     Cleanup {
         #[command(flatten)]
         directories: Directories,
     },
+}
+
+/// The arguments of `serve` and `migrate check` that accept a loss in a take-over.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TakeOverArguments {
+    /// Take over etcd's data directory although it has keys of the v2 API, which are left out
+    #[arg(long, help_heading = "Migration from etcd")]
+    skip_v2_keys: bool,
+    /// Take over etcd's data directory although its WAL has a gap, and leave out what follows it
+    #[arg(long, help_heading = "Migration from etcd")]
+    skip_entries_after_gap: bool,
+}
+
+impl TakeOverArguments {
+    pub(crate) fn accepted_losses(&self) -> Vec<Loss> {
+        Loss::selected([
+            (Loss::V2Keys, self.skip_v2_keys),
+            (Loss::EntriesAfterGap, self.skip_entries_after_gap),
+        ])
+    }
 }
 
 /// The arguments that name a member's data directory and WAL directory.
@@ -72,7 +100,7 @@ fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
     | MigrateCommand::Cleanup { directories }) = command;
     directories.layout().check_access()?;
     Ok(match command {
-        MigrateCommand::Check { directories, max_learners } => {
+        MigrateCommand::Check { directories, max_learners, take_over } => {
             let layout = directories.layout();
             let is_running = matches!(EtcdLock::take(&layout), Err(MigrateError::Locked { .. }));
             if is_running {
@@ -85,6 +113,7 @@ fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
                 &layout,
                 *max_learners,
                 tenure_server::available_memory_bytes(),
+                &take_over.accepted_losses(),
             )?;
             format!(
                 "{report}It can be taken over: stop etcd, and run `tenure serve` with the \
@@ -95,11 +124,14 @@ fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
             directories: Directories { data_dir, wal_dir },
             output,
             member,
+            skip_znodes,
+            skip_quotas,
         } => tenure_migrate::export(
             data_dir,
             wal_dir.as_deref(),
             member.as_deref(),
             output,
+            &Loss::selected([(Loss::Znodes, *skip_znodes), (Loss::Quotas, *skip_quotas)]),
             &FLAG_NAMES,
         )?
         .to_string(),

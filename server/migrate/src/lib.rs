@@ -24,6 +24,7 @@ pub mod translate;
 pub use directory::check::{Report, check};
 pub use directory::export::{ExportReport, export};
 pub use directory::layout::Layout;
+pub use directory::loss::Loss;
 pub use directory::take_over::{EtcdLock, finish_snapshot};
 pub use error::MigrateError;
 pub use peers::join::{join, take_over};

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure_etcd::{OnLogLevel, WebOrigin};
-use tenure_migrate::{Layout, MigrateError};
+use tenure_migrate::{Layout, Loss, MigrateError};
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::data_dir::{CHECKPOINT_DIR, LOG_DIR, MEMBER_DIR};
@@ -66,6 +66,8 @@ pub struct Config {
     /// Whether clients can still renew their existing leases after a restart with
     /// `force_new_cluster`.
     pub keep_leases: bool,
+    /// The data that a take-over from etcd may leave out.
+    pub accepted_losses: Vec<Loss>,
     /// The maximum number of learners awaiting manual promotion.
     pub max_learners: usize,
     /// The maximum number of read replicas.

@@ -227,7 +227,13 @@ async fn migrate_directory(
     etcd_lock: Option<EtcdLock>,
 ) -> Result<(), ServeError> {
     if let Some(lock) = etcd_lock {
-        tenure_migrate::take_over(options, config.memory_budget_bytes, lock).await?;
+        tenure_migrate::take_over(
+            options,
+            config.memory_budget_bytes,
+            &config.accepted_losses,
+            lock,
+        )
+        .await?;
     } else if let Some(layout) = layout {
         if !layout.belongs_to_tenure() {
             tenure_migrate::join(options).await?;

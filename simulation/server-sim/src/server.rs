@@ -523,6 +523,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         join_existing: false,
         force_new_cluster: false,
         keep_leases: false,
+        accepted_losses: Vec::new(),
         max_learners: 1,
         max_read_replicas: 1,
         heartbeat_interval_ms: 100,

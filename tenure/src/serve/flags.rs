@@ -23,6 +23,7 @@ use super::values::{
     go_duration, hosts, memory_budget, notify_interval, origins, retention, root_password,
 };
 use super::zookeeper::ZooKeeperArguments;
+use crate::migrate::TakeOverArguments;
 
 const DEFAULT_TOKEN_TTL_S: u64 = 300;
 
@@ -105,6 +106,8 @@ pub(crate) struct ServeArguments {
     /// member has all writes
     #[arg(long, help_heading = "Membership")]
     keep_leases: bool,
+    #[command(flatten)]
+    take_over: TakeOverArguments,
     /// Maximum number of learners awaiting manual promotion
     #[arg(long, value_name = "COUNT", default_value_t = 1, help_heading = "Membership")]
     max_learners: usize,
@@ -366,6 +369,7 @@ impl ServeArguments {
             join_existing: self.initial_cluster_state == ClusterState::Existing,
             force_new_cluster: self.force_new_cluster,
             keep_leases: self.keep_leases,
+            accepted_losses: self.take_over.accepted_losses(),
             max_learners: self.max_learners,
             max_read_replicas: self.max_read_replicas,
             heartbeat_interval_ms: self.heartbeat_interval,

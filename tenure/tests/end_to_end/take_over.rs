@@ -186,6 +186,38 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
 }
 
 #[tokio::test]
+async fn data_is_left_out_only_with_the_flag_that_names_it() {
+    let mut cluster = etcd_cluster(1).await;
+    let data_dir = cluster.members[0].data_dir.clone();
+    let mut segment = fs::read(data_dir.join(SEGMENT)).expect("a file");
+    // A request of the v2 API, with its method and its path.
+    append(&mut segment, 0, b"\x12\x03PUT\x1a\x06/1/key");
+    segment.extend([0; 512].into_iter().chain([1; 512]));
+    fs::write(data_dir.join(SEGMENT), segment).expect("a file");
+    let before = contents(&data_dir);
+    let flags = ["--skip-v2-keys", "--skip-entries-after-gap"];
+    for (given, missing) in flags.into_iter().zip(flags.into_iter().rev()) {
+        let error = migrate("check", &data_dir, &[Path::new(given)]).expect_err(missing);
+        assert!(error.contains(missing) && !error.contains(given), "{error}");
+        refuses(&mut cluster, missing).await;
+    }
+    assert!(contents(&data_dir) == before, "the files have changed");
+
+    let mut command = cluster.command(0);
+    command.args(flags);
+    cluster.members[0].launch(command);
+    cluster.healthy().await;
+    let quota = ["quota", "set", "app/", "--keys=1", "--endpoints", &cluster.endpoints()];
+    crate::backups::run(&quota).await.expect("a quota");
+    assert!(cluster.members[0].terminate().await.success());
+    let output = data_dir.with_extension("again");
+    let export = [Path::new("--output"), &output, Path::new("--skip-quotas")];
+    let error = migrate("export", &data_dir, &export[..2]).expect_err("the quota would be lost");
+    assert!(error.contains("--skip-quotas") && !output.exists(), "{error}");
+    migrate("export", &data_dir, &export).expect("the loss is accepted");
+}
+
+#[tokio::test]
 async fn a_separate_wal_dir_is_required_at_every_start() {
     let wal_dir = tempfile::TempDir::new().expect("a directory");
     let mut cluster = Cluster::new(1, &[]);

@@ -198,8 +198,12 @@ async fn the_operator_is_told_that_exports_have_no_znodes() {
     cluster.members[0].kill();
     let directory = cluster.members[0].data_dir.to_str().expect("text");
     let export = ["migrate", "export", directory, "--output", &format!("{directory}/etcd")];
+    let error = crate::backups::run(&export).await.expect_err("a znode would be lost");
+    assert!(error.contains("--skip-znodes") && !error.contains("--skip-quotas"), "{error}");
+    assert!(!cluster.members[0].data_dir.join("etcd").exists());
+    let export = [&export[..], &["--skip-znodes"]].concat();
     let report = crate::backups::run(&export).await.expect("an export");
-    assert!(report.contains("znodes are not exported (1)"), "{report}");
+    assert!(report.contains("the znodes are left out"), "{report}");
 }
 
 #[tokio::test]

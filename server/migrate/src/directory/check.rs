@@ -10,6 +10,7 @@ use tenure_raft::{EntryId, NodeId};
 use tenure_store::Store;
 
 use super::layout::Layout;
+use super::loss::{Loss, check_accepted};
 use super::source::{Database, Source};
 use crate::error::{MigrateError, damaged, failed};
 use crate::format::members::{Members, hex};
@@ -46,12 +47,14 @@ pub struct Report {
 ///
 /// # Errors
 ///
-/// Fails if the directory has no etcd data, if the files are unreadable, damaged or unsupported, or
-/// if the state does not fit into the memory budget or onto the disk.
+/// Fails if the directory has no etcd data, if the files are unreadable, damaged or unsupported, if
+/// the state does not fit into the memory budget or onto the disk, or at a loss that is not
+/// `accepted`.
 pub fn check(
     layout: &Layout,
     max_learners: usize,
     memory_budget_bytes: Option<u64>,
+    accepted: &[Loss],
 ) -> Result<Report, MigrateError> {
     if !layout.belongs_to_etcd() {
         let why = if layout.belongs_to_tenure() {
@@ -65,6 +68,7 @@ pub fn check(
         layout,
         &Source::read(layout, Rules { max_learners, ..Rules::default() })?,
         memory_budget_bytes,
+        accepted,
     )
     .map(|(_, report)| report)
 }
@@ -75,7 +79,13 @@ pub(super) fn load(
     layout: &Layout,
     source: &Source,
     memory_budget_bytes: Option<u64>,
+    accepted: &[Loss],
 ) -> Result<(Kv, Report), MigrateError> {
+    let losses = Loss::selected([
+        (Loss::V2Keys, source.has_v2_keys),
+        (Loss::EntriesAfterGap, matches!(source.end, End::Gap(_))),
+    ]);
+    check_accepted(&losses, accepted).map_err(|why| MigrateError::Unsupported { why })?;
     let machine =
         load_database(&source.database, source.snapshot.last_included, memory_budget_bytes)?;
     let store = machine.store();
@@ -95,16 +105,9 @@ pub(super) fn load(
             "this process cannot write to the directory (a read-only mount, or another owner); the \
              take-over needs write access",
         ),
-        (source.has_v2_keys, "keys of the v2 API are not taken over; they stay in etcd's files"),
         (
             matches!(source.end, End::Torn(_)),
             "the WAL ends in an interrupted write, which was not acknowledged and is ignored",
-        ),
-        (
-            matches!(source.end, End::Gap(_)),
-            "the WAL has a gap, and the entries after it are ignored, as in etcd. Unless a power \
-             loss has interrupted a write, the disk has lost entries that may have been \
-             acknowledged: replace this member if the cluster has a quorum without it",
         ),
         (
             source.database.is_old(),
@@ -127,6 +130,7 @@ pub(super) fn load(
         warnings: warnings
             .into_iter()
             .filter_map(|(holds, warning)| holds.then_some(warning))
+            .chain(losses.into_iter().map(Loss::description))
             .collect(),
     };
     Ok((machine, report))

@@ -21,6 +21,7 @@ use tenure_runtime::{OptionNames, Options};
 use tenure_store::Store;
 
 use super::layout::{Layout, create_directory, write_durably};
+use super::loss::{Loss, check_accepted};
 use crate::error::{MigrateError, failed};
 use crate::format::members::{Members, hex};
 use crate::format::raftpb::{HardState, Snapshot, SnapshotMetadata};
@@ -45,8 +46,7 @@ pub struct ExportReport {
     revision: i64,
     applied_index: u64,
     term: u64,
-    /// The number of znodes, which are not exported because etcd cannot serve them.
-    znodes: usize,
+    losses: Vec<Loss>,
 }
 
 /// Exports the stopped member in `data_dir` to an etcd data directory at `output`.
@@ -57,13 +57,14 @@ pub struct ExportReport {
 /// # Errors
 ///
 /// Returns [`MigrateError::Refused`] if `data_dir` is not Tenure's, `output` is not empty, the
-/// member has not switched to Tenure's protocol, a membership change is in progress, or `member` is
-/// unknown. Also fails if a file cannot be read or written.
+/// member has not switched to Tenure's protocol, a membership change is in progress, `member` is
+/// unknown, or a loss is not `accepted`. Also fails if a file cannot be read or written.
 pub fn export(
     data_dir: &Path,
     wal_dir: Option<&Path>,
     member: Option<&str>,
     output: &Path,
+    accepted: &[Loss],
     names: &'static OptionNames,
 ) -> Result<ExportReport, MigrateError> {
     let refused = |why: String| Err(MigrateError::Refused(why));
@@ -103,6 +104,11 @@ pub fn export(
         ));
     };
     let store = state.machine::<Kv>().store();
+    let losses = Loss::selected([
+        (Loss::Znodes, store.tree().own_node_count() > 0),
+        (Loss::Quotas, !store.quotas().to_commands().is_empty()),
+    ]);
+    check_accepted(&losses, accepted).map_err(MigrateError::Refused)?;
     let term = 2 + u64::from(checksum(store, &members)?) % TERMS;
     // The files are written under a temporary name, because etcd would mistake an incomplete
     // `member` directory for that of a new cluster.
@@ -123,7 +129,7 @@ pub fn export(
         revision: store.revision(),
         applied_index: store.applied_index(),
         term,
-        znodes: store.tree().own_node_count(),
+        losses,
     })
 }
 
@@ -231,7 +237,7 @@ fn own_pairs(
 
 impl fmt::Display for ExportReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { output, name, member_id, cluster_id, revision, applied_index, term, znodes } =
+        let Self { output, name, member_id, cluster_id, revision, applied_index, term, losses } =
             self;
         writeln!(
             f,
@@ -240,12 +246,8 @@ impl fmt::Display for ExportReport {
             output.display()
         )?;
         writeln!(f, "revision {revision}, applied index {applied_index}, state {term}")?;
-        if *znodes > 0 {
-            writeln!(
-                f,
-                "Warning: the znodes are not exported ({znodes}), since etcd cannot serve them. \
-                 Keep a snapshot if you need them."
-            )?;
+        for loss in losses {
+            writeln!(f, "{}", loss.description())?;
         }
         writeln!(
             f,

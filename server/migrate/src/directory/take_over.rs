@@ -24,6 +24,7 @@ use tenure_runtime::unstable::inherit::{self, InheritedMember};
 
 use super::check::{load, load_database};
 use super::layout::{Layout, remove_durably};
+use super::loss::Loss;
 use super::source::{Database, Source};
 use crate::error::{MigrateError, damaged, failed};
 use crate::format::members::V2Store;
@@ -77,11 +78,12 @@ pub(crate) fn convert(
     options: &Options,
     source: Source,
     memory_budget_bytes: Option<u64>,
+    accepted: &[Loss],
 ) -> Result<(), MigrateError> {
     let layout = Layout::from_options(options);
     let started = Instant::now();
     let (machine, report) = with_progress("reading etcd's database", None, || {
-        load(&layout, &source, memory_budget_bytes)
+        load(&layout, &source, memory_budget_bytes, accepted)
     })?;
     report.log();
     let Source { cluster_id, member_id, snapshot, removed, log_start, log, .. } = source;

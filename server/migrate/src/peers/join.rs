@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::client::{self, CLUSTER_ID, Client, FOLLOWING, TENURE, text};
 use crate::directory::layout::Layout;
+use crate::directory::loss::Loss;
 use crate::directory::source::Source;
 use crate::directory::take_over::{self, EtcdLock};
 use crate::error::MigrateError;
@@ -75,16 +76,17 @@ async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateErro
 ///
 /// Fails if etcd's files are damaged or unsupported, if they belong to another member or cluster,
 /// if a running peer has an unsupported version, if the state does not fit into the memory budget
-/// or onto the disk, or if a file operation fails.
+/// or onto the disk, at a loss that is not `accepted`, or if a file operation fails.
 pub async fn take_over(
     options: &Options,
     memory_budget_bytes: Option<u64>,
+    accepted: &[Loss],
     _lock: EtcdLock,
 ) -> Result<(), MigrateError> {
     let source = take_over::read(options)?;
     check_name(options, &source)?;
     check_peers(options, &source).await?;
-    take_over::convert(options, source, memory_budget_bytes)
+    take_over::convert(options, source, memory_budget_bytes, accepted)
 }
 
 /// Fails if `--name` is the name of another member than the one that owns the etcd data directory.
