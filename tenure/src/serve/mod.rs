@@ -127,7 +127,7 @@ async fn serve(arguments: &ServeArguments, mut config: Config, log: &Log) -> any
     // which ignores a signal that has no handler.
     let stop = shutdown::requested(arguments.stop_with_stdin, log.clone());
     let mut stop = Box::pin(stop.context("cannot listen for signals")?);
-    let on_phase = notify::systemd();
+    let on_phase = notify::systemd().context("cannot start a thread")?;
     let on_log_level = log.on_level.clone();
     if let Some(platform) = arguments.declared.platform(&config, &arguments.backup)? {
         let status_port = arguments.declared.declared_cluster_port;

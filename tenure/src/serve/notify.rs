@@ -3,37 +3,52 @@
 //!
 //! Source: sd_notify(3).
 
-use std::env;
 use std::ffi::OsString;
-use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use std::{env, io, thread};
 
 use tenure_server::{OnPhase, Phase};
 
 const VARIABLE: &str = "NOTIFY_SOCKET";
-/// The extra start-up time, in microseconds, that a member requests from systemd with each progress
-/// report while it catches up. It exceeds the interval between reports.
-const EXTENSION_US: u64 = 60_000_000;
+/// The time between two extensions of the start timeout, which is 90 s by default.
+const EXTENSION_INTERVAL: Duration = Duration::from_secs(5);
+/// The time that each extension asks for. It leaves room for a thread that runs late.
+const EXTENSION: Duration = Duration::from_mins(1);
 
-/// Returns a callback that reports the member's phase to systemd. It does nothing unless
-/// `NOTIFY_SOCKET` is set.
-pub(crate) fn systemd() -> OnPhase {
-    let socket = env::var_os(VARIABLE).filter(|name| !name.is_empty());
-    Arc::new(move |phase| {
-        if let Some(name) = &socket
-            && let Err(error) = send(name, &state(&phase))
-        {
-            tracing::warn!("cannot notify systemd at {}: {error}", name.display());
+/// Returns a callback that reports the member's phase to systemd, and extends the start timeout
+/// until the member is ready or stops. Does nothing unless `NOTIFY_SOCKET` is set.
+pub(crate) fn systemd() -> io::Result<OnPhase> {
+    let Some(socket) = env::var_os(VARIABLE).filter(|name| !name.is_empty()) else {
+        return Ok(Arc::new(drop));
+    };
+    let notify = move |state: &str| {
+        if let Err(error) = send(&socket, state) {
+            tracing::warn!("cannot notify systemd at {}: {error}", socket.display());
         }
-    })
+    };
+    let (started, has_started) = mpsc::channel();
+    // Some steps of a start block the runtime for as long as they read the data directory.
+    let extend = notify.clone();
+    thread::Builder::new().name("start-timeout".to_owned()).spawn(move || {
+        while has_started.recv_timeout(EXTENSION_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            extend(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
+        }
+    })?;
+    Ok(Arc::new(move |phase| {
+        if matches!(phase, Phase::Ready | Phase::Stopping) {
+            // The thread has ended if this is not the first such phase.
+            let _ = started.send(());
+        }
+        notify(&state(&phase));
+    }))
 }
 
 fn state(phase: &Phase) -> String {
     match phase {
-        Phase::CatchingUp { progress } => {
-            format!("STATUS={progress}\nEXTEND_TIMEOUT_USEC={EXTENSION_US}")
-        }
+        Phase::CatchingUp { progress } => format!("STATUS={progress}"),
         Phase::Ready => "READY=1\nSTATUS=serving".to_owned(),
         Phase::Stopping => "STOPPING=1\nSTATUS=stopping".to_owned(),
     }

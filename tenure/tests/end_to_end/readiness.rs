@@ -8,10 +8,12 @@ use crate::eventually;
 use crate::http::get;
 use crate::process::tenure;
 
-/// Waits for the next systemd notification that a member sends to `socket`.
+/// Waits for the next notification that a member sends to `socket`, apart from those of a slow
+/// start.
 #[cfg(target_os = "linux")]
 async fn next(socket: &UnixDatagram) -> String {
-    eventually("a notification", async || take(socket)).await
+    let is_progress = |told: &String| told.starts_with("EXTEND") || told.starts_with("STATUS");
+    eventually("a notification", async || take(socket).filter(|told| !is_progress(told))).await
 }
 
 /// Returns the next systemd notification on `socket`, if one has already arrived.
@@ -49,6 +51,27 @@ async fn systemd_is_told_of_the_start_and_of_the_stop() {
         assert!(next(&socket).await.starts_with("STOPPING=1"), "{name}");
         assert_eq!(take(&socket), None);
     }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn the_start_timeout_is_extended_while_a_start_waits_for_a_file() {
+    let mut cluster = Cluster::new(1, &[]);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    // A read of this pipe blocks the member's runtime, like one of a slow disk.
+    let pipe = directory.path().join("pipe");
+    let made = std::process::Command::new("mkfifo").arg(&pipe).status();
+    assert!(made.expect("there is mkfifo").success());
+    let path = directory.path().join("notify");
+    let socket = UnixDatagram::bind(&path).expect("a socket");
+    socket.set_nonblocking(true).expect("a socket's flag");
+    let mut command = cluster.command(0);
+    command.env("NOTIFY_SOCKET", &path).arg("--cert-file").arg(&pipe).arg("--key-file").arg(&pipe);
+    command
+        .arg(format!("--listen-metrics-urls=https://127.0.0.1:{}", tenure_launcher::free_ports(1)));
+    cluster.members[0].launch(command);
+    let told = eventually("a notification", async || take(&socket)).await;
+    assert!(told.starts_with("EXTEND_TIMEOUT_USEC="), "{told}");
 }
 
 #[tokio::test]
