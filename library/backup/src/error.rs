@@ -21,8 +21,8 @@ pub enum ObjectError {
     /// name.
     #[error("it is damaged")]
     Damaged,
-    /// The object was written by a newer release, in an unsupported format.
-    #[error("it has a newer format")]
+    /// The object was written in an unknown format, usually by a newer release.
+    #[error("it has an unknown format version: use the release that wrote it")]
     NewerFormat,
     /// The object is encrypted with a key that was not provided. The field is that key's id.
     #[error("it is encrypted with a key that was not given (id {0:016x})")]

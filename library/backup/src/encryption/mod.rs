@@ -108,18 +108,11 @@ impl Encryption {
         if crc32c::crc32c(fields).to_le_bytes() != *crc {
             return Err(ObjectError::Damaged);
         }
-        let (&version, rest) =
-            fields.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(ObjectError::Damaged)?;
+        let rest = fields.strip_prefix(MAGIC).and_then(|rest| rest.strip_prefix(&[VERSION]));
+        let rest = rest.ok_or(ObjectError::NewerFormat)?;
         let (id, salt) = rest.split_first_chunk().ok_or(ObjectError::Damaged)?;
         let id = u64::from_le_bytes(*id);
         let associated = [&header, name.as_bytes()].concat();
-        if version != VERSION {
-            return Err(if version > VERSION {
-                ObjectError::NewerFormat
-            } else {
-                ObjectError::Damaged
-            });
-        }
         if id == 0 {
             let (content, tag) =
                 object[HEADER_BYTES..].split_last_chunk().ok_or(ObjectError::Damaged)?;
