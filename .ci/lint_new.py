@@ -72,26 +72,40 @@ def check_go(files: list[Path]) -> Iterator[str]:
         result = run("gofmt", "-d", file)
         if result.returncode != 0 or result.stdout:
             yield f"{file} is not formatted by gofmt:\n{result.stdout}"
-    # A package is checked once for each set of build tags that its new files ask for.
-    for directory, tags in sorted({(file.parent, go_build_tags(file)) for file in files}):
-        yield from problems_of_new_files("go", "vet", f"-tags={tags}", ".", cwd=ROOT / directory)
+    for directory, *arguments in sorted({go_vet_target(file) for file in files}):
+        yield from problems_of_new_files("go", "vet", *arguments, cwd=ROOT / directory)
 
 
-def go_build_tags(file: Path) -> str:
-    constraint = re.search(r"^//go:build (\w+)$", (ROOT / file).read_text(), re.MULTILINE)
-    return constraint[1] if constraint else ""
+def go_vet_target(file: Path) -> tuple[str, ...]:
+    """Returns the directory and the arguments with which `go vet` checks a file."""
+    constraint = re.search(r"^//go:build (.*)", (ROOT / file).read_text(), re.MULTILINE)
+    wanted = set(re.findall(r"(?<![!\w])\w+", constraint[1] if constraint else ""))
+    # These tags would also select files of the standard library.
+    reserved = {
+        "ignore",
+        "unix",
+        "cgo",
+        *re.findall(r"\w+", run("go", "tool", "dist", "list").stdout),
+    }
+    tags = "-tags=" + ",".join(sorted(wanted - reserved))
+    template = "{{.GoFiles}} {{.CgoFiles}} {{.TestGoFiles}} {{.XTestGoFiles}}"
+    listed = run("go", "list", "-e", tags, "-f", template, ".", cwd=ROOT / file.parent).stdout
+    # A file that is in no module, or not built on this platform, is checked by itself.
+    return str(file.parent), tags, "." if file.name in re.split(r"[][\s]", listed) else file.name
 
 
 def is_python_source(file: Path) -> bool:
-    if file.suffix == ".py":
+    if file.suffix in (".py", ".pyi"):
         return not file.name.startswith("test_") and file.name != "conftest.py"
     with (ROOT / file).open("rb") as content:
         return not file.suffix and re.match(rb"#!.*python", content.readline(200)) is not None
 
 
 def check_python(files: list[Path]) -> Iterator[str]:
-    if files:
-        yield from problems(sys.executable, "-m", "mypy", *files)
+    # Files of different directories can have the same module name, which one run would refuse.
+    for directory in sorted({file.parent for file in files}):
+        neighbours = [file for file in files if file.parent == directory]
+        yield from problems(sys.executable, "-m", "mypy", *neighbours)
 
 
 def check_javascript(files: list[Path]) -> Iterator[str]:
@@ -105,7 +119,8 @@ def check_javascript(files: list[Path]) -> Iterator[str]:
     sources = [file for file in files if not file.stem.endswith(".test")]
     in_browser = [file for file in sources if any(map(file.is_relative_to, PAGES))]
     in_node = [file for file in sources if file not in in_browser]
-    node_options = {"lib": ["es2023"], "types": ["node"], "skipLibCheck": True}
+    # These keep the DOM's types, because the browser tests have functions that run in a page.
+    node_options = {"types": ["node"], "skipLibCheck": True}
     yield from check_types(programs / "tsc", in_browser, {})
     yield from check_types(programs / "tsc", in_node, node_options)
 
