@@ -42,12 +42,17 @@ pub fn assert_unchanged(
     });
     let stored: Vec<&str> = stored.lines().collect();
     for at in 0..lines.len().max(stored.len()) {
-        assert_eq!(
-            lines.get(at).map(String::as_str),
-            stored.get(at).copied(),
-            "the format `{name}` differs from line {} of {file}, but has the same version. See \
-             \"Change a stored format\" in CONTRIBUTING.md",
-            at + 1
+        let new = lines.get(at).map_or("", String::as_str);
+        let old = stored.get(at).copied().unwrap_or_default();
+        let same = new.bytes().zip(old.bytes()).take_while(|(new, old)| new == old).count();
+        assert!(
+            new == old,
+            "the format `{name}` has changed, but its version has not. See \"Change a stored \
+             format\" in CONTRIBUTING.md.\nFrom {file}:{}:{}\n stored: {:.60}\nwritten: {:.60}",
+            at + 1,
+            same + 1,
+            &old[same..],
+            &new[same..],
         );
     }
 }

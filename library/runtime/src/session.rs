@@ -308,3 +308,18 @@ fn is_transient(failure: Failure) -> bool {
         NoLeader | LeaderChanged | NotCaughtUp | TooManyRequests | TimedOut | TimedOutLeaderFailed
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use tenure_format_samples::{UNVERSIONED, assert_unchanged};
+
+    use super::*;
+
+    /// With another hash, a retry after an upgrade would count as a new command.
+    #[test]
+    fn the_stored_form_of_a_key_does_not_change() {
+        let IdempotencyKey { hash, fingerprint } = IdempotencyKey::new("key").for_request("body");
+        let parts = [&hash.to_le_bytes()[..], &fingerprint.to_le_bytes()];
+        assert_unchanged("idempotency-key", UNVERSIONED, parts);
+    }
+}

@@ -28,3 +28,27 @@ pub use import::{Imported, import};
 pub use reader::Reader;
 pub use verifier::Verifier;
 pub use writer::Writer;
+
+#[cfg(test)]
+mod tests {
+    use super::CheckpointError;
+    use super::part::{FORMAT_VERSION, Progress};
+    use crate::tables::Tables;
+    use crate::wire::{self, DecodeError};
+
+    /// The sample of a whole checkpoint shows a new kind of item only if its state has one.
+    #[test]
+    fn the_kinds_of_items_change_only_with_the_version() {
+        let tables = Tables::default();
+        let kinds = tables.all().map(|(number, table)| {
+            let is_known = |&kind: &u8| {
+                let item = bytes::Bytes::from(vec![kind]);
+                let result =
+                    table.verify(&mut wire::Reader::sharing(&item), &mut Progress::new(0, 0));
+                !matches!(result, Err(CheckpointError::Item(DecodeError::UnknownTag(..))))
+            };
+            [number].into_iter().chain((0..=u8::MAX).filter(is_known)).collect::<Vec<u8>>()
+        });
+        tenure_format_samples::assert_unchanged("store-checkpoint-items", FORMAT_VERSION, kinds);
+    }
+}

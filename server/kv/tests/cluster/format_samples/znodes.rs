@@ -122,6 +122,8 @@ pub(super) fn commands() -> Vec<TreeCommand> {
         Write::Close => Write::Close,
         Write::Import(_) => Write::Import(import_steps().remove(0)),
     ];
+    let codes = (i16::MIN..=0).filter_map(|number| Code::from_number(number.into()));
+    writes.push(Write::Multi(codes.map(Op::Fail).collect()));
     writes.extend(import_steps().into_iter().map(Write::Import));
     commands.extend(writes.into_iter().map(|write| batch(2, 3, QuotaMode::Counted, write)));
     commands
