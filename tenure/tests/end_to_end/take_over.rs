@@ -207,6 +207,12 @@ async fn data_is_left_out_only_with_the_flag_that_names_it() {
     command.args(flags);
     cluster.members[0].launch(command);
     cluster.healthy().await;
+}
+
+#[tokio::test]
+async fn an_export_leaves_out_quotas_only_with_the_flag_that_names_them() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let data_dir = cluster.members[0].data_dir.clone();
     let quota = ["quota", "set", "app/", "--keys=1", "--endpoints", &cluster.endpoints()];
     crate::backups::run(&quota).await.expect("a quota");
     assert!(cluster.members[0].terminate().await.success());
