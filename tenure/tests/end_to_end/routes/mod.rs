@@ -39,8 +39,8 @@ const NONE: [&str; 0] = [];
 async fn the_table_lists_every_route() {
     let (listed, mut served) = (table::listed(), table::served());
     served.extend(Site::start(&[]).await.admin_commands().await);
-    assert_eq!(Vec::from_iter(served.difference(&listed)), NONE, "not in the table");
-    assert_eq!(Vec::from_iter(listed.difference(&served)), NONE, "not served");
+    assert_eq!(served.difference(&listed).collect::<Vec<_>>(), NONE, "not in the table");
+    assert_eq!(listed.difference(&served).collect::<Vec<_>>(), NONE, "not served");
 }
 
 #[tokio::test]
