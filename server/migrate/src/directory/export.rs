@@ -83,8 +83,11 @@ pub fn export(
         read_stopped(&options, Kv::default().into())?;
     if follows_predecessor {
         // The exported term would depose the leader of the remaining etcd members.
-        let why = "this member has not switched to Tenure's protocol. If etcd still leads, remove \
-            the member and add an etcd in its place; otherwise let it catch up first";
+        // Only a checkpoint proves that the member has the chosen state: a replay of the log
+        // neither compares states nor stops at an entry that only etcd can execute.
+        let why = "this member has not switched to Tenure's protocol, or has not yet saved the \
+            state that was chosen at the switch. If etcd still leads, remove the member and add an \
+            etcd in its place; otherwise start the cluster, and let the member catch up first";
         return refused(why.to_owned());
     }
     if configuration.is_joint() {
