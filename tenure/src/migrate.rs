@@ -50,7 +50,7 @@ pub(crate) enum MigrateCommand {
 /// The arguments of `serve` and `migrate check` that accept a loss in a take-over.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TakeOverArguments {
-    /// Take over etcd's data directory although it has keys of the v2 API, which are left out
+    /// Take over or follow etcd although it has keys of the v2 API, which are left out
     #[arg(long, help_heading = "Migration from etcd")]
     skip_v2_keys: bool,
     /// Take over etcd's data directory although its WAL has a gap, and leave out what follows it

@@ -23,6 +23,8 @@ var scenarios = map[string]func(*Cluster){
 	"auth-revisions": authRevisions,
 	"short-leases":   shortLeases,
 	"unusual":        unusual,
+	"unchecked-txn":  uncheckedTransaction,
+	"v2-keys":        v2Keys,
 	"random":         random,
 	"absent-founder": absentFounder,
 	"no-snap-files":  withoutSnapFiles,

@@ -167,6 +167,12 @@ func (c *Cluster) exportAll() {
 func export(c *Cluster) {
 	c.begin()
 	c.mix(100, true)
+	if c.hasUsers && c.version < "3.7" {
+		// A take-over is refused while the database lacks a transaction whose outcome depends on the
+		// patch release. etcd writes its database every 100 ms.
+		must(c.connect().Put(soon(), "key", "value"))
+		time.Sleep(time.Second)
+	}
 	c.signalAll(syscall.SIGKILL)
 	c.startAll(true)
 	c.mix(200, true)

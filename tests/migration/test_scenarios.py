@@ -205,6 +205,18 @@ def test_unusual_requests(play):
     play("unusual", runs=2)
 
 
+@origins([Origin("3.5.21", secure=True)])
+def test_transaction_that_an_old_release_permits(play):
+    """The last etcd is killed after a transaction that newer releases and Tenure deny."""
+    play("unchecked-txn")
+
+
+@origins(ETCD_3_4, [Origin("3.5.21")])
+def test_v2_keys(play):
+    """Keys of the v2 API stop a take-over or a following member, and nothing else does."""
+    play("v2-keys")
+
+
 @origins(PLAIN, SECURE)
 def test_random_flags_and_requests(play):
     """A rolling migration succeeds with random flags, short leases and unusual random requests."""

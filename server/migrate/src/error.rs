@@ -50,7 +50,8 @@ pub enum MigrateError {
         /// The free space that is available in the directory.
         free_bytes: u64,
     },
-    /// The requested operation does not apply to this directory or cluster. The text says why.
+    /// The requested operation does not apply to this directory or cluster, at least for now. The
+    /// text says why.
     #[error("{0}")]
     Refused(String),
     /// A file operation has failed.

@@ -210,6 +210,48 @@ async fn data_is_left_out_only_with_the_flag_that_names_it() {
 }
 
 #[tokio::test]
+async fn a_directory_that_etcd_backup_restore_would_delete_is_not_used() {
+    let mut cluster = etcd_cluster(1).await;
+    let data_dir = cluster.members[0].data_dir.clone();
+    let marker = data_dir.with_file_name("safe_guard");
+    fs::write(&marker, "a namespace").expect("a file");
+    let before = contents(&data_dir);
+    let error = migrate("check", &data_dir, &[]).expect_err("the tool manages it");
+    assert!(error.contains("etcd-backup-restore"), "{error}");
+    refuses(&mut cluster, "etcd-backup-restore").await;
+    assert!(contents(&data_dir) == before, "the files have changed");
+
+    // A new member would lose its data too.
+    let aside = data_dir.with_extension("aside");
+    fs::rename(&data_dir, &aside).expect("its data");
+    refuses(&mut cluster, "etcd-backup-restore").await;
+    assert!(!data_dir.join("member").exists());
+    fs::rename(aside, &data_dir).and_then(|()| fs::remove_file(marker)).expect("both exist");
+    cluster.start().await;
+}
+
+#[tokio::test]
+async fn a_transaction_that_only_etcd_can_authorize_must_be_in_its_database() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let data_dir = cluster.members[0].data_dir.clone();
+    let endpoints = cluster.endpoints();
+    for command in ["user add root:secret", "user grant-role root root", "auth enable"] {
+        let words: Vec<_> = command.split(' ').chain(["--endpoints", &endpoints]).collect();
+        crate::backups::run(&words).await.expect(command);
+    }
+    assert!(cluster.members[0].terminate().await.success());
+    let output = data_dir.with_extension("etcd");
+    migrate("export", &data_dir, &[Path::new("--output"), &output]).expect("an export");
+    migrate("check", &output, &[]).expect("it can be taken over");
+    let mut segment = fs::read(output.join(SEGMENT)).expect("a file");
+    // A put of `k` in a nested transaction, without a user. Old releases of etcd execute it.
+    append(&mut segment, 0, b"\x32\x0b\x12\x09\x22\x07\x12\x05\x12\x03\x0a\x01k");
+    fs::write(output.join(SEGMENT), segment).expect("a file");
+    let error = migrate("check", &output, &[]).expect_err("the put might be lost");
+    assert!(error.contains("only etcd can authorize"), "{error}");
+}
+
+#[tokio::test]
 async fn an_export_leaves_out_quotas_only_with_the_flag_that_names_them() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let data_dir = cluster.members[0].data_dir.clone();

@@ -8,28 +8,30 @@ use tenure_raft::{
 };
 use tenure_replica::{PeerMessage, takeover};
 
-use super::{Bridge, Presence, Transport};
+use super::{Bridge, FollowError, Presence, Transport};
+use crate::format::members::V2Store;
 use crate::format::raftpb::{self, CAMPAIGN_TRANSFER, kind};
-use crate::translate::{Meaning, UnknownEntry, is_undecidable, meaning, translate};
+use crate::translate::{Meaning, TxnChecks, meaning, translate};
 
 /// Maximum number of unanswered etcd heartbeats whose `context` field is kept for the response. The
 /// oldest are dropped first.
 const MAX_CONTEXTS: usize = 4_096;
 
 impl Bridge {
-    /// Translates a message from an etcd member, and passes it to the replica.
+    /// Translates a message from an etcd member, and passes it to the replica. `checks` are those
+    /// of the sender's release.
     ///
     /// # Errors
     ///
-    /// Fails if an append contains an entry that this version cannot store. The member cannot
-    /// follow that leader, and must stop.
+    /// Fails if an append contains an entry that cannot be stored.
     pub fn on_message(
         &mut self,
         now: Time,
         replica: &mut Replica,
         message: &raftpb::Message,
+        checks: TxnChecks,
         transport: Transport<'_>,
-    ) -> Result<(), UnknownEntry> {
+    ) -> Result<(), FollowError> {
         let Some(from) = self.sender_of(replica, message) else { return Ok(()) };
         let mut term = Term(message.term);
         let last = EntryId::new(Index(message.index), Term(message.log_term));
@@ -50,7 +52,7 @@ impl Bridge {
             {
                 return Ok(());
             }
-            kind::APPEND => match self.slice(replica, message) {
+            kind::APPEND => match self.slice(replica, message, checks) {
                 Ok(Some(slice)) => {
                     Message::AppendEntries { slice, leader_commit: Index(message.commit) }
                 }
@@ -104,22 +106,31 @@ impl Bridge {
     ///
     /// After `true`, the bridge ignores further messages from etcd, and the caller must restart the
     /// member with the snapshot's state.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the snapshot has keys that cannot be stored.
     pub fn on_snapshot(
         &mut self,
         now: Time,
         replica: &mut Replica,
         message: &raftpb::Message,
-    ) -> bool {
+    ) -> Result<bool, FollowError> {
         let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
         let (Some(from), Some(metadata)) = (self.sender_of(replica, message), metadata) else {
-            return false;
+            return Ok(false);
         };
         let node = replica.node();
         let last = EntryId::new(Index(metadata.index), Term(metadata.term));
         let is_believed =
             node.knows(from) || node.configuration().is_empty() || node.leader_id().is_none();
         if message.term < node.current_term().0 || metadata.term > message.term || !is_believed {
-            return false;
+            return Ok(false);
+        }
+        if !self.options.skips_v2_keys
+            && message.snapshot.as_ref().is_some_and(|it| V2Store::decode(&it.data).has_keys)
+        {
+            return Err(FollowError::V2Keys);
         }
         let commit_index = node.log().commit_index();
         // A requested snapshot is usable if it covers every entry that may have been applied or
@@ -128,11 +139,11 @@ impl Bridge {
         if is_requested || last.index > commit_index && !node.log().matches(last) {
             self.is_installing = true;
             self.update_switch(now, replica);
-            return true;
+            return Ok(true);
         }
         if let Some(resync) = &mut self.resync {
             resync.on_stale_snapshot(now, Term(message.term));
-            return false;
+            return Ok(false);
         }
         let slice = LogSlice::parse(last, Vec::new()).expect("no entries are contiguous");
         step(
@@ -142,7 +153,7 @@ impl Bridge {
             Term(message.term),
             Message::AppendEntries { slice, leader_commit: last.index },
         );
-        false
+        Ok(false)
     }
 
     /// Returns the sender of a message from etcd, or `None` if the message must be ignored.
@@ -163,7 +174,8 @@ impl Bridge {
         &mut self,
         replica: &Replica,
         append: &raftpb::Message,
-    ) -> Result<Option<LogSlice>, UnknownEntry> {
+        checks: TxnChecks,
+    ) -> Result<Option<LogSlice>, FollowError> {
         let node = replica.node();
         let log = replica.node().log();
         let prev = EntryId::new(Index(append.index), Term(append.log_term));
@@ -183,14 +195,18 @@ impl Bridge {
                 entries.push(Entry { id, time: ClusterTime(0), payload: Payload::Empty });
                 continue;
             }
-            let meaning = match meaning(entry, self.options.rules)? {
-                Meaning::Command(_, command)
-                    if is_undecidable(&command, replica.store().users()) =>
-                {
-                    Meaning::Unknown("a transaction that only etcd can authorize")
+            let mut meaning = meaning(entry, self.options.rules)?;
+            if meaning == Meaning::V2Write && !self.options.skips_v2_keys {
+                return Err(FollowError::V2Keys);
+            }
+            if let Meaning::Command(_, command) = &meaning {
+                let is_undecidable =
+                    self.unapplied.is_undecidable(command, replica.store(), checks);
+                self.unapplied.push(id.index, command);
+                if is_undecidable {
+                    meaning = Meaning::Unknown("a transaction that only etcd can authorize");
                 }
-                meaning => meaning,
-            };
+            }
             if let Meaning::Unknown(_) = meaning {
                 self.unknown_index = id.index;
             }

@@ -20,7 +20,7 @@ use tenure_store::Users;
 
 use self::resync::Resync;
 use crate::format::raftpb::{self, kind};
-use crate::translate::{self, Rules, TokenEvent};
+use crate::translate::{self, Rules, TokenEvent, Unapplied, UnknownEntry, command_of};
 
 /// Maximum total size of the etcd leader's latest append messages that are kept, so that they can
 /// be [resent](Bridge::relay) to an etcd candidate if that leader fails.
@@ -50,6 +50,23 @@ pub struct Options {
     /// running etcd members to elect one. Afterwards the member may switch from etcd's peer
     /// protocol to Tenure's.
     pub max_leaderless_us: u64,
+    /// Whether the operator has accepted that the keys of etcd's v2 API are left out.
+    pub skips_v2_keys: bool,
+}
+
+/// The reason why a member cannot follow etcd's leader, and must stop. The member has not
+/// acknowledged the message.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum FollowError {
+    /// An entry cannot be stored.
+    #[error(transparent)]
+    UnknownEntry(#[from] UnknownEntry),
+    /// An entry or a snapshot has keys of the v2 API, and their loss is not accepted.
+    #[error(
+        "etcd's leader has sent keys of the v2 API, which Tenure cannot store: replace this member \
+         with an etcd, or accept their loss with --skip-v2-keys"
+    )]
+    V2Keys,
 }
 
 /// Translates between a replica and the etcd members of its cluster, and decides when the replica
@@ -73,6 +90,8 @@ pub struct Bridge {
     token_events: BTreeMap<Index, (Term, TokenEvent)>,
     /// The store's users and roles as `on_time` last saw them, to detect changes to permissions.
     users: Users,
+    /// The effects that the log's unapplied entries may have on permissions.
+    unapplied: Unapplied,
     /// The index of the last received entry that etcd can execute but Tenure cannot. This member
     /// needs a snapshot to get past it.
     unknown_index: Index,
@@ -88,6 +107,12 @@ pub struct Bridge {
 impl Bridge {
     /// Creates the translator between etcd's peer protocol and a replica that has just started.
     pub fn new(options: Options, replica: &Replica) -> Bridge {
+        let mut unapplied = Unapplied::default();
+        for entry in replica.node().log().unapplied() {
+            if let Some(command) = command_of(entry) {
+                unapplied.push(entry.id.index, &command);
+            }
+        }
         Bridge {
             options,
             presence: BTreeMap::new(),
@@ -97,6 +122,7 @@ impl Bridge {
             appends_bytes: 0,
             token_events: BTreeMap::new(),
             users: replica.store().users().clone(),
+            unapplied,
             unknown_index: Index(0),
             suspect: None,
             resync: None,
@@ -133,6 +159,7 @@ impl Bridge {
     /// heartbeat interval.
     pub fn on_time(&mut self, now: Time, replica: &mut Replica, transport: Transport<'_>) {
         self.update_switch(now, replica);
+        self.unapplied.forget_applied(replica.store());
         if !follows_predecessor(replica.node()) || self.is_installing {
             return;
         }

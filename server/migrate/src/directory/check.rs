@@ -48,8 +48,8 @@ pub struct Report {
 /// # Errors
 ///
 /// Fails if the directory has no etcd data, if the files are unreadable, damaged or unsupported, if
-/// the state does not fit into the memory budget or onto the disk, or at a loss that is not
-/// `accepted`.
+/// the state does not fit into the memory budget or onto the disk, if etcd-backup-restore manages
+/// the directory, or at a loss that is not `accepted`.
 pub fn check(
     layout: &Layout,
     max_learners: usize,
@@ -64,6 +64,7 @@ pub fn check(
         };
         return Err(MigrateError::Refused(format!("there is nothing to take over: {why}")));
     }
+    layout.check_not_managed()?;
     load(
         layout,
         &Source::read(layout, Rules { max_learners, ..Rules::default() })?,
@@ -89,6 +90,7 @@ pub(super) fn load(
     let machine =
         load_database(&source.database, source.snapshot.last_included, memory_budget_bytes)?;
     let store = machine.store();
+    source.check_authorization(store)?;
     let disk_bytes = store.size_bytes() + RESERVE_BYTES;
     for (path, needed_bytes) in
         [(layout.snap_dir(), disk_bytes), (layout.log_dir().to_owned(), RESERVE_BYTES)]

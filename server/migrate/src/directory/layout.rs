@@ -34,6 +34,9 @@ const BACKUP_DIR: &str = "etcd-backup";
 /// identity file. Without the marker the backup is never read, because the member may have voted
 /// and acknowledged entries since.
 const UNFINISHED: &str = "unfinished";
+/// The name of a file that Gardener's etcd-backup-restore creates next to the data directory, if it
+/// is missing, before each start of a member.
+const GARDENER_MARKER: &str = "safe_guard";
 
 /// The data directory and the log directory of a member.
 #[derive(Clone, Debug)]
@@ -102,6 +105,24 @@ impl Layout {
             }
         }
         Ok(())
+    }
+
+    /// Checks that Gardener's etcd-backup-restore does not manage the data directory. That tool
+    /// deletes a directory in which it cannot read etcd's files.
+    pub(crate) fn check_not_managed(&self) -> Result<(), MigrateError> {
+        // The file is inside the data directory if the tool's path for it ends with a slash.
+        let directories = self.data_dir.ancestors().take(2);
+        match directories.map(|it| it.join(GARDENER_MARKER)).find(|path| path.is_file()) {
+            Some(path) => Err(MigrateError::Unsupported {
+                why: format!(
+                    "{} shows that Gardener's etcd-backup-restore manages this member. That tool \
+                     would delete Tenure's data before the next start: remove the tool, and then \
+                     that file",
+                    path.display()
+                ),
+            }),
+            None => Ok(()),
+        }
     }
 
     /// Whether the data directory belongs to Tenure, that is, has Tenure's identity file.

@@ -17,7 +17,7 @@ use tenure_raft::{
     ClusterTime, Configuration, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term,
 };
 use tenure_replica::takeover::InheritedLog;
-use tenure_store::{Caller, CallerCommand, Command, ROOT};
+use tenure_store::{Caller, CallerCommand, Command, ROOT, Store};
 
 use super::layout::Layout;
 use super::recent::{Recent, id_of};
@@ -25,7 +25,9 @@ use crate::error::{MigrateError, damaged, failed};
 use crate::format::members::{Members, V2Store, parse_id};
 use crate::format::wal::{self, End, Metadata, Record};
 use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version, raftpb, snap};
-use crate::translate::{Meaning, Rules, UnknownEntry, meaning, translate};
+use crate::translate::{
+    Meaning, Rules, TxnChecks, Unapplied, UnknownEntry, command_of, meaning, translate,
+};
 
 /// The minor version of the oldest etcd 3 release whose files can be read.
 const OLDEST_MINOR: u32 = 4;
@@ -307,12 +309,7 @@ impl Source {
             // Possibly no member has applied this entry to its database. Then no snapshot could
             // ever get past it.
             if let Meaning::Unknown(what) = meaning {
-                let why = format!(
-                    "entry {} of etcd's log has {what}, and its database lacks that entry: start \
-                     etcd, put a key as root, and stop it with SIGTERM",
-                    entry.index
-                );
-                return Err(MigrateError::Unsupported { why });
+                return Err(needs_etcd(entry.index, what));
             }
             self.log
                 .entries
@@ -378,9 +375,36 @@ impl Source {
         Ok(())
     }
 
+    /// Fails if only etcd can authorize an entry that the database lacks. `store` has the
+    /// database's state.
+    pub(crate) fn check_authorization(&self, store: &Store) -> Result<(), MigrateError> {
+        // etcd's files do not record the patch release.
+        let checks = TxnChecks::of_version(&format!("3.{}.0", self.database.minor.unwrap_or(0)));
+        let mut unapplied = Unapplied::default();
+        let applied = self.snapshot.last_included.index;
+        for entry in self.log.entries.iter().filter(|entry| entry.id.index > applied) {
+            let Some(command) = command_of(entry) else { continue };
+            if unapplied.is_undecidable(&command, store, checks) {
+                let what = "a transaction that only etcd can authorize";
+                return Err(needs_etcd(entry.id.index.0, what));
+            }
+            unapplied.push(entry.id.index, &command);
+        }
+        Ok(())
+    }
+
     pub(crate) fn last(&self) -> EntryId {
         self.log.entries.last().map_or(self.snapshot.last_included, |entry| entry.id)
     }
+}
+
+/// Returns the error for an entry that only etcd can execute, and that its database lacks.
+fn needs_etcd(index: u64, what: &str) -> MigrateError {
+    let why = format!(
+        "entry {index} of etcd's log has {what}, and its database lacks that entry: start etcd, \
+         put a key as root, and stop it with SIGTERM"
+    );
+    MigrateError::Unsupported { why }
 }
 
 /// Returns the paths of the WAL segments in order, starting after the last missing segment.

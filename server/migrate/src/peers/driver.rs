@@ -19,7 +19,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::settlement_log::SettlementLog;
 use super::{Event, MAX_EVENTS, Shared, View, lock, streams};
-use crate::bridge::{self, Bridge, Presence};
+use crate::bridge::{self, Bridge, FollowError, Presence};
 use crate::format::members::hex;
 use crate::format::raftpb;
 use crate::translate::Rules;
@@ -63,7 +63,11 @@ impl Driver {
         let max_leaderless_us =
             (MAX_LEADERLESS_TIMEOUTS * options.election_timeout).as_micros() as u64;
         let bridge = Bridge::new(
-            bridge::Options { rules: Rules::from_options(options), max_leaderless_us },
+            bridge::Options {
+                rules: Rules::from_options(options),
+                max_leaderless_us,
+                skips_v2_keys: false,
+            },
             recovered.replica(),
         );
         let (events, dialed, tasks) = Default::default();
@@ -172,14 +176,17 @@ impl Predecessor for Driver {
         // The event loop may have been woken by something else, without polling the queue.
         let arrived = std::iter::from_fn(|| self.queue.try_recv().ok()).take(MAX_EVENTS);
         let transport = &mut |message| self.shared.send(&message);
+        let failed = |error: FollowError| PredecessorError::Failed(error.to_string());
         for event in self.events.drain(..).chain(arrived) {
             match event {
-                Event::Message(message) => {
-                    let delivered = self.bridge.on_message(now, replica, &message, transport);
-                    delivered.map_err(|error| PredecessorError::Failed(error.to_string()))?;
+                Event::Message(message, checks) => {
+                    self.bridge
+                        .on_message(now, replica, &message, checks, transport)
+                        .map_err(failed)?;
                 }
                 Event::Snapshot(message, reply) => {
-                    let _ = reply.send(self.bridge.on_snapshot(now, replica, &message));
+                    let is_accepted = self.bridge.on_snapshot(now, replica, &message);
+                    let _ = reply.send(is_accepted.map_err(failed)?);
                 }
                 // The switch cannot be undone, so a response in etcd's protocol is not enough.
                 Event::Presence(peer, Presence::Tenure) if !is_connected(peer) => {

@@ -33,6 +33,7 @@ use crate::directory::layout::{remove_durably, write_durably};
 use crate::directory::source::Database;
 use crate::format::members::{Member, parse_id};
 use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version, raftpb, snap};
+use crate::translate::TxnChecks;
 
 /// The timeout for reading a request, which also limits how long an idle connection is kept.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -181,8 +182,11 @@ async fn raft(
         }
         return refused(SWITCHED);
     }
-    let minor = text(&head.headers, SERVER_VERSION).and_then(minor_version);
-    if !minor.is_some_and(|minor| (OLDEST_FOLLOWED_MINOR..=NEWEST_MINOR).contains(&minor)) {
+    let version = text(&head.headers, SERVER_VERSION).unwrap_or_default();
+    let checks = TxnChecks::of_version(version);
+    if !minor_version(version)
+        .is_some_and(|minor| (OLDEST_FOLLOWED_MINOR..=NEWEST_MINOR).contains(&minor))
+    {
         return refused("incompatible version");
     }
     let received = match (head.method, head.uri.path().rsplit_once('/')) {
@@ -192,7 +196,9 @@ async fn raft(
         (Method::GET, Some(("/raft/stream/msgapp", _))) => {
             return Ok(Response::new(streams::body(shared.clone(), None)));
         }
-        (Method::POST, Some(("", "raft"))) => receive_message(shared, Body::new(body)).await,
+        (Method::POST, Some(("", "raft"))) => {
+            receive_message(shared, Body::new(body), checks).await
+        }
         (Method::POST, Some(("/raft", "snapshot"))) => {
             receive_snapshot(shared, Body::new(body)).await.inspect_err(|error| {
                 tracing::warn!(%error, "cannot receive a snapshot from etcd's leader");
@@ -204,13 +210,13 @@ async fn raft(
     Ok(Response::builder().status(StatusCode::NO_CONTENT).body(Body::empty()).expect("a response"))
 }
 
-async fn receive_message(shared: &Shared, body: Body) -> io::Result<()> {
+async fn receive_message(shared: &Shared, body: Body, checks: TxnChecks) -> io::Result<()> {
     // The permit is acquired before the body is read, to bound the memory of incoming messages.
     let slot = shared.posts.acquire().await.map_err(io::Error::other)?;
     let bytes = timeout(READ_TIMEOUT, to_bytes(body, MAX_MESSAGE_BYTES))
         .await?
         .map_err(io::Error::other)?;
-    let _ = shared.events.send(Event::Message(raftpb::Message::decode(bytes)?)).await;
+    let _ = shared.events.send(Event::Message(raftpb::Message::decode(bytes)?, checks)).await;
     drop(slot);
     Ok(())
 }

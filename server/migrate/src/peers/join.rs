@@ -63,7 +63,7 @@ async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateErro
                  3.{OLDEST_FOLLOWED_MINOR} to 3.{NEWEST_MINOR}: stop all members first, or upgrade \
                  them"
             );
-            return Err(MigrateError::Unsupported { why });
+            return Err(MigrateError::Refused(why));
         }
     }
     Ok(())
@@ -76,13 +76,15 @@ async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateErro
 ///
 /// Fails if etcd's files are damaged or unsupported, if they belong to another member or cluster,
 /// if a running peer has an unsupported version, if the state does not fit into the memory budget
-/// or onto the disk, at a loss that is not `accepted`, or if a file operation fails.
+/// or onto the disk, if etcd-backup-restore manages the directory, at a loss that is not
+/// `accepted`, or if a file operation fails.
 pub async fn take_over(
     options: &Options,
     memory_budget_bytes: Option<u64>,
     accepted: &[Loss],
     _lock: EtcdLock,
 ) -> Result<(), MigrateError> {
+    Layout::from_options(options).check_not_managed()?;
     let source = take_over::read(options)?;
     check_name(options, &source)?;
     check_peers(options, &source).await?;
@@ -151,8 +153,10 @@ async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateEr
 ///
 /// Fails if the cluster has no member with this server's peer URLs, if that member has already been
 /// started, if a peer has an unsupported version, if the options are invalid, or if the data
-/// directory cannot be written.
+/// directory cannot be written. Also fails, with or without an etcd cluster, if etcd-backup-restore
+/// manages the directory.
 pub async fn join(options: &Options) -> Result<(), MigrateError> {
+    Layout::from_options(options).check_not_managed()?;
     let (own, others) = options.initial_peer_urls().map_err(StartError::from)?;
     let client = client(options)?;
     options.host.prefetch(&others).await;

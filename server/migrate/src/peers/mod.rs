@@ -41,6 +41,7 @@ use self::verify::Verifier;
 use crate::bridge::Presence;
 use crate::directory::layout::Layout;
 use crate::format::raftpb;
+use crate::translate::TxnChecks;
 
 /// Maximum number of events that are queued for the event loop. Each may be a 1 MiB append.
 const MAX_EVENTS: usize = 64;
@@ -58,7 +59,8 @@ pub struct Settings {
 /// An input that the migration's tasks send to the member's event loop, such as a message from
 /// etcd.
 enum Event {
-    Message(raftpb::Message),
+    /// A message, with the checks that its sender's release makes.
+    Message(raftpb::Message, TxnChecks),
     /// A snapshot message whose database is already stored on disk. The reply says whether the
     /// member accepts the snapshot and restarts with it.
     Snapshot(raftpb::Message, oneshot::Sender<bool>),

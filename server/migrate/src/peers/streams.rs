@@ -22,6 +22,7 @@ use crate::bridge::Presence;
 use crate::format::members::hex;
 use crate::format::raftpb::{self, kind};
 use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version};
+use crate::translate::TxnChecks;
 
 /// Maximum size of a message. It exceeds an append with the largest request that a member accepts.
 pub(super) const MAX_MESSAGE_BYTES: usize = 48 << 20;
@@ -135,7 +136,7 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
     let mut logged = Vec::new();
     for url in urls.iter().cycle() {
         let presence = match open(&shared, peer, url).await {
-            Ok(Some(reader)) => {
+            Ok(Some((reader, checks))) => {
                 // This is etcd's log message, which operators' scripts wait for.
                 tracing::info!(
                     peer = hex(peer),
@@ -145,7 +146,7 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
                     tokio::select! {
                         biased;
                         () = pipeline::run(&shared, peer, url) => io::ErrorKind::BrokenPipe.into(),
-                        error = receive(&shared, peer, reader) => error,
+                        error = receive(&shared, peer, reader, checks) => error,
                     }
                 };
                 let (error, ()) = tokio::join!(exchange, learn_version(&shared, url));
@@ -180,8 +181,9 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
     let _ = shared.events.send(Event::Presence(peer, Presence::Down)).await;
 }
 
-/// Requests the message stream of a peer. Returns `Ok(None)` if the peer runs Tenure.
-async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Reader>> {
+/// Requests the message stream of a peer, and returns it with the checks of the peer's release.
+/// Returns `Ok(None)` if the peer runs Tenure.
+async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<(Reader, TxnChecks)>> {
     let own = hex(shared.member_id);
     let mut request =
         client::request(Method::GET, &format!("/raft/stream/message/{own}"), Body::empty());
@@ -209,7 +211,8 @@ async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Rea
                 "the peer runs etcd {version}, which this version cannot follow"
             )));
         }
-        return Ok(Some(Reader::new(Body::new(response.into_body()))));
+        let checks = TxnChecks::of_version(version);
+        return Ok(Some((Reader::new(Body::new(response.into_body())), checks)));
     }
     let response = timeout(shared.client.timeout, client::read_body(response)).await??;
     if is_tenure {
@@ -223,13 +226,18 @@ async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Rea
 }
 
 /// Passes the messages of a stream to the event loop until the stream fails, and returns the error.
-async fn receive(shared: &Shared, peer: NodeId, mut reader: Reader) -> io::Error {
+async fn receive(
+    shared: &Shared,
+    peer: NodeId,
+    mut reader: Reader,
+    checks: TxnChecks,
+) -> io::Error {
     let _ = shared.events.send(Event::Presence(peer, Presence::Etcd)).await;
     loop {
         match reader.message().await {
             // A message without a sender is a keepalive.
             Ok(message) if message.from == 0 => {}
-            Ok(message) => drop(shared.events.send(Event::Message(message)).await),
+            Ok(message) => drop(shared.events.send(Event::Message(message, checks)).await),
             Err(error) => return error,
         }
     }

@@ -75,13 +75,13 @@ impl Operation {
 /// range that ends before it begins, from a user who lacks root's access.
 ///
 /// etcd's decision then depends on the shape of the tree in which it keeps the user's permissions.
-pub(crate) fn is_undecidable(command: &Command, users: &Users) -> bool {
+pub(super) fn is_undecidable(command: &Command, users: &Users) -> bool {
     let Command::AsUser(CallerCommand { caller, command }) = command else { return false };
     matches!(&**command, Command::Keys(KeyCommand::Txn(txn)) if has_inverted_range(txn))
         && users.permit(Some(caller), true).is_err()
 }
 
-fn has_inverted_range(txn: &TxnRequest) -> bool {
+pub(super) fn has_inverted_range(txn: &TxnRequest) -> bool {
     let is_inverted = |key: &Bytes, end: &Bytes| !end.is_empty() && end != "\0" && key > end;
     txn.compare.iter().any(|compare| is_inverted(&compare.key, &compare.range_end))
         || txn.success.iter().chain(&txn.failure).any(|operation| match operation {

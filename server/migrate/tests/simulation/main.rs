@@ -3,6 +3,7 @@
 //! Set `MIGRATION_SEEDS=FIRST..END` to run other seeds than the default ones.
 
 mod etcd;
+mod losses;
 mod settlement;
 mod tenure;
 mod world;

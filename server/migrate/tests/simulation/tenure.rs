@@ -68,6 +68,12 @@ pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
 }
 
+/// Returns the request of an entry, if it is a transaction.
+pub(crate) fn transaction(entry: &raftpb::Entry) -> Option<Request> {
+    let request = Request::decode(entry.data.clone()).ok()?;
+    (entry.kind == raftpb::NORMAL_ENTRY && request.txn.is_some()).then_some(request)
+}
+
 /// Converts a simulated etcd member to Tenure's formats. Returns its state after the entries up to
 /// `applied`, and its whole log as Tenure entries.
 fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedState, Vec<Entry>) {
@@ -95,6 +101,11 @@ fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedStat
             {
                 let put = Some(PutRequest { value: WRONG.into(), ..put });
                 executed.data = Request { put, ..Request::default() }.encode_to_vec().into();
+            }
+            // The models execute every transaction, as an old release of etcd may.
+            if let Some(mut request) = transaction(entry) {
+                request.header.get_or_insert_default().username = "root".into();
+                executed.data = request.encode_to_vec().into();
             }
             executed.data = executed
                 .data
@@ -178,7 +189,11 @@ impl Workload for Bridged {
 
     fn start(&mut self, launch: Launch, _: &mut Random) -> Result<Tenure, RecoveryError> {
         let (replica, workers) = launch.recover(Kv::default().into())?;
-        let options = bridge::Options { rules: Rules::default(), max_leaderless_us: 4_000_000 };
+        let options = bridge::Options {
+            rules: Rules::default(),
+            max_leaderless_us: 4_000_000,
+            skips_v2_keys: false,
+        };
         let front_end = FrontEnd {
             bridge: Bridge::new(options, &replica),
             puts: BTreeMap::new(),

@@ -8,10 +8,11 @@ use serde_json::json;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_disk::Crash;
 use tenure_kv::{Kv, KvReplica, Proposal};
-use tenure_migrate::bridge::Presence;
+use tenure_migrate::bridge::{FollowError, Presence};
 use tenure_migrate::format::members::{Member, Members};
 use tenure_migrate::format::raftpb::{self, CONF_CHANGE_ENTRY, ConfChange, Entry};
 use tenure_migrate::format::request::Request;
+use tenure_migrate::translate::TxnChecks;
 use tenure_raft::takeover::{TERM_FENCE, follows_predecessor};
 use tenure_raft::{Configuration, EntryId, Index, Message, RoleKind, Time};
 use tenure_replica::PeerMessage;
@@ -39,6 +40,10 @@ pub(crate) struct World {
     cluster: Cluster<Bridged>,
     /// The number of already applied entries that stay in a member's log when Tenure replaces etcd.
     pub(crate) kept_entries: u64,
+    /// The checks of the release that the etcd members report.
+    pub(crate) checks: TxnChecks,
+    /// The members that have stopped following etcd because of keys of the v2 API.
+    pub(crate) stopped: BTreeSet<u64>,
     next_key: u64,
     pub(crate) acknowledged: BTreeSet<u64>,
     /// The term of every entry that any member has considered committed, by index.
@@ -70,6 +75,8 @@ impl World {
             founders: founders.configuration(),
             cluster: Cluster::new(tenure::plan(seed, machines as usize), |_| Bridged::default()),
             kept_entries: 0,
+            checks: TxnChecks::Partial,
+            stopped: BTreeSet::new(),
             next_key: 0,
             acknowledged: BTreeSet::new(),
             committed: BTreeMap::new(),
@@ -79,7 +86,7 @@ impl World {
         }
     }
 
-    fn now(&self) -> Time {
+    pub(crate) fn now(&self) -> Time {
         Time(self.tick * TICK_US)
     }
 
@@ -138,7 +145,9 @@ impl World {
             let opaque = etcd
                 .log
                 .iter()
-                .rfind(|entry| entry.data.starts_with(OPAQUE))
+                .rfind(|entry| {
+                    entry.data.starts_with(OPAQUE) || tenure::transaction(entry).is_some()
+                })
                 .map_or(1, |entry| entry.index);
             let applied = self
                 .random
@@ -308,15 +317,19 @@ impl World {
     /// Delivers a message of etcd's protocol to an etcd member or to a Tenure member.
     fn deliver(&mut self, message: raftpb::Message) {
         let now = self.now();
+        let checks = self.checks;
         if message.snapshot.is_some() {
             self.deliver_snapshot(&message);
         } else if let Some(etcd) = self.etcd(message.to) {
             etcd.step(message);
         } else if let Some(Tenure { replica, front_end, .. }) = self.tenure(message.to) {
             let FrontEnd { bridge, outbox, .. } = front_end;
-            bridge
-                .on_message(now, replica, &message, &mut transport(outbox))
-                .expect("its entries are known");
+            let result = bridge.on_message(now, replica, &message, checks, &mut transport(outbox));
+            if let Err(error) = result {
+                assert_eq!(error, FollowError::V2Keys, "its entries are known");
+                self.stopped.insert(message.to);
+                self.crash(message.to);
+            }
         }
     }
 
@@ -327,7 +340,7 @@ impl World {
         let Some(Machine::Etcd(sender, _)) = self.machines.get(&message.from) else { return };
         let sender = sender.clone();
         if let Some(Tenure { replica, front_end, .. }) = self.tenure(message.to)
-            && front_end.bridge.on_snapshot(now, replica, message)
+            && front_end.bridge.on_snapshot(now, replica, message).expect("it has no v2 keys")
         {
             self.cluster.stop(place(message.to));
             let metadata =
