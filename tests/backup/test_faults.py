@@ -196,7 +196,7 @@ def test_two_clusters_at_one_url_are_not_confused(backup):
     cluster = backup.cluster(1).start()
     backup.put(cluster, "cluster", "lost")
     cluster.wipe()
-    cluster.start("--initial-cluster-token=other")
+    cluster.start("--initial-cluster-token=other", "--bootstrap-despite-backup")
     backup.put(cluster, "cluster", "other")
     backup.put(cluster, "cluster", "other")
     target = now()

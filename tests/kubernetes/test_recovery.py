@@ -75,12 +75,14 @@ def test_a_running_cluster_restores_its_backup(db):
 
 
 def test_an_installation_restores_a_backup(db):
-    """After the loss of all volumes, an installation restores the end of the backup."""
+    """After the loss of all volumes, an installation waits until it may restore the backup."""
     db.deploy(backup=Bucket(db).values())
     wait_for_upload(db)
     # Members upload their last writes when they stop.
     db.uninstall()
     db.kubectl("delete", "pvc", "--all")
+    db.upgrade()
+    wait_for("the refusal", lambda: "--bootstrap-despite-backup" in db.kubectl("logs", f"{NAME}-0"))
     db.deploy(recovery={"from": "backup", "number": 1})
 
 

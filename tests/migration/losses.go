@@ -67,6 +67,10 @@ func v2Keys(c *Cluster) {
 	leader.v2(http.MethodPut)
 	member.wait()
 	check(strings.Contains(member.log(), "--skip-v2-keys"), "the member has stopped for another reason")
+	member.flags = []string{"--skip-v2-keys"}
+	member.start(true)
+	member.awaitReady()
+	c.agree()
 }
 
 // uncheckedTransaction has an old release of etcd execute a transaction that Tenure would deny, and

@@ -6,6 +6,7 @@
 #![warn(missing_debug_implementations)]
 
 mod backup;
+mod bootstrap;
 mod bucket;
 mod catalog;
 mod clock;
@@ -22,6 +23,7 @@ mod time_formats;
 mod upload;
 
 pub use backup::ContinuousBackup;
+pub use bootstrap::BootstrapError;
 pub use bucket::{Activity, Bucket, Pending};
 pub use catalog::{Branch, Catalog, Gap, Range};
 pub use encryption::Encryption;

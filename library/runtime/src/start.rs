@@ -17,6 +17,7 @@ use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout_at};
 use tracing::Instrument;
 
+use crate::bootstrap::founders::report_awaited;
 use crate::bootstrap::open::{Opened, open};
 use crate::bootstrap::rejoin::discover_members;
 use crate::bootstrap::rivals::Endpoint;
@@ -206,6 +207,7 @@ impl RecoveredMember {
         let connections = Connections::new(options.protocol_versions());
         let listen_urls = options.listen_urls().expect("the listeners were bound to them");
         let moved = moved_members(&options, &replica);
+        let awaits_founders = !replica.awaited_founders().is_empty();
         let Options { name, client_urls, election_timeout, host, .. } = options;
         let directory_id = Some(identity.directory_id);
         replica.publish(MemberInfo { name, client_urls, directory_id, ..MemberInfo::default() });
@@ -306,6 +308,10 @@ impl RecoveredMember {
             end,
         };
         let shared = Arc::new(shared);
+        if awaits_founders {
+            let reporting = report_awaited(Arc::downgrade(&shared), options.option_names);
+            tokio::spawn(reporting.instrument(shared.host.span()));
+        }
         if options.replace_if_lost {
             let replacing = replacement::serve(Arc::downgrade(&shared), replacements);
             tokio::spawn(replacing.instrument(shared.host.span()));

@@ -8,6 +8,7 @@ pub use tenure_replica::{
 
 pub use crate::backup::CheckpointReader;
 pub use crate::backup::manifest::Manifest;
+pub use crate::bootstrap::founders::begins_empty_cluster;
 pub use crate::bootstrap::inherit;
 pub use crate::bootstrap::open::{check_format, force, restore_member};
 pub use crate::bootstrap::rivals::{check_peers_stopped, listen_for_members};

@@ -28,6 +28,8 @@ pub struct Modes {
     pub peer_relay: bool,
     /// Whether the highest member id wins among equal priorities, as with many Raft groups.
     pub spread_leaders: bool,
+    /// Whether a majority of the founders may begin the cluster without the others.
+    pub bootstrap_with_majority: bool,
 }
 
 impl Modes {
@@ -39,6 +41,7 @@ impl Modes {
         campaign_at_start: true,
         peer_relay: true,
         spread_leaders: false,
+        bootstrap_with_majority: false,
     };
 
     /// Draws the modes of a seed.
@@ -60,6 +63,7 @@ impl Modes {
             // Without relays, Raft itself meets lasting partial partitions.
             peer_relay: random.chance(CERTAIN_PPM / 4),
             spread_leaders: random.chance(CERTAIN_PPM / 4),
+            bootstrap_with_majority: random.pick(&[false, true]),
         }
     }
 
@@ -78,6 +82,7 @@ impl Modes {
             campaign_at_start: options.raft.first_election_timeout_us.is_some(),
             peer_relay,
             spread_leaders: options.spread_leaders,
+            bootstrap_with_majority: options.bootstrap_with_majority,
         })
     }
 }
@@ -96,6 +101,7 @@ impl ClusterPlan {
         options.raft.first_election_timeout_us =
             modes.campaign_at_start.then_some(options.raft.heartbeat_interval_us);
         options.spread_leaders = modes.spread_leaders;
+        options.bootstrap_with_majority = modes.bootstrap_with_majority;
         options.raft.distant_follower_us = Some(random.pick(&[0, 2_000]));
         options.raft.quorum_grace_us = timeout_us * 5 / 3;
         options.bootstrap_timeout_us = timeout_us / 2;

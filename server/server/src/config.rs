@@ -60,6 +60,10 @@ pub struct Config {
     /// Whether the member joins an existing cluster that has already added it, instead of
     /// bootstrapping a new cluster.
     pub join_existing: bool,
+    /// Whether a majority of the initial members may begin an empty cluster without the others.
+    pub bootstrap_with_majority: bool,
+    /// Whether an empty cluster may begin although its backup has a timeline, or cannot be listed.
+    pub bootstrap_despite_backup: bool,
     /// Whether to restart as a one-member cluster after a permanent loss of quorum. Takes effect
     /// only once.
     pub force_new_cluster: bool,
@@ -601,6 +605,7 @@ impl Config {
             .listen_peer_urls(Some(self.listen_peer_urls.clone()))
             .client_urls(self.advertise_client_urls.iter().map(Url::to_string).collect())
             .join_existing(self.join_existing)
+            .bootstrap_with_majority(self.bootstrap_with_majority)
             .force_new_cluster(self.force_new_cluster)
             .tls(self.peer_tls.clone())
             .tls_protocol(self.tls_protocol_with_flag_names())

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use tenure_backup::BootstrapError;
 use tenure_etcd::RestoreError;
 use tenure_migrate::MigrateError;
 use tenure_net::tls::TlsError;
@@ -41,6 +42,13 @@ pub enum ServeError {
     /// etcd's data directory cannot be taken over, or its cluster cannot be joined.
     #[error(transparent)]
     Migrate(MigrateError),
+    /// The member would begin an empty cluster, although its backup may have an earlier one.
+    #[error(
+        "{0}. If another member still has its data, start it. If all data is lost, restore it from \
+         the backup. To begin an empty cluster, give it a --backup-url that is reachable and \
+         unused, or set --bootstrap-despite-backup for this start"
+    )]
+    Backup(BootstrapError),
     /// An address cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -66,6 +74,15 @@ impl From<StartError> for ServeError {
         match error {
             StartError::Options(error) => ServeError::Config(error.into()),
             error => ServeError::Start(error),
+        }
+    }
+}
+
+impl From<BootstrapError> for ServeError {
+    fn from(error: BootstrapError) -> ServeError {
+        match error {
+            BootstrapError::Start(error) => error.into(),
+            error => ServeError::Backup(error),
         }
     }
 }

@@ -14,6 +14,7 @@ pub const FLAG_NAMES: OptionNames = OptionNames {
     initial_advertise_peer_urls: "--initial-advertise-peer-urls",
     listen_peer_urls: "--listen-peer-urls",
     join_existing: "--initial-cluster-state existing",
+    bootstrap_with_majority: "--bootstrap-with-majority",
     force_new_cluster: "--force-new-cluster",
 };
 

@@ -28,7 +28,9 @@ pub use error::ServeError;
 pub use flag_names::FLAG_NAMES;
 pub use listeners::ListenError;
 pub use memory::available_memory_bytes;
-pub use offline::{check_peers_stopped, force, initialize, listen_for_members, read_stopped};
+pub use offline::{
+    check_bootstrap, check_peers_stopped, force, initialize, listen_for_members, read_stopped,
+};
 pub use restore::{Keep, check_restorable, restore, restore_replayed};
 pub use salvage::salvage;
 pub use serve::{OnStart, serve, serve_with};

@@ -9,10 +9,27 @@ use tenure_runtime::unstable::{self, History, MemberRecord, RecoveredMember};
 use tenure_runtime::{NodeId, StartError};
 
 use crate::config::Config;
+use crate::error::ServeError;
 
 /// The future of an operation, boxed so that it is compiled in this crate
 /// (`docs/internals/design/builds.md`).
-type Operation<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + 'a>>;
+type Operation<'a, T, E = StartError> = Pin<Box<dyn Future<Output = Result<T, E>> + 'a>>;
+
+/// Checks that a start with `config` would not begin an empty cluster beside its own backup.
+///
+/// # Errors
+///
+/// The future fails with [`ServeError::Backup`] if it might.
+pub fn check_bootstrap(config: &Config) -> Operation<'_, (), ServeError> {
+    Box::pin(async {
+        match &config.backup {
+            Some(backup) if !config.bootstrap_despite_backup => {
+                Ok(backup.archive.check_bootstrap(&config.member_options()).await?)
+            }
+            _ => Ok(()),
+        }
+    })
+}
 
 /// Bootstraps or joins a cluster as a start with `config` would, but does not run the
 /// member. Returns the member's id.

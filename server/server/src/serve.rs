@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_etcd::{OnLogLevel, Scope, VERSION};
 use tenure_kv::{Kv, ValueOptions};
-use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
+use tenure_migrate::{EtcdLock, Layout, Loss, Migration, Settings};
 use tenure_net::Url;
 use tenure_net::tls::{Tls, TlsSettings};
 use tenure_runtime::unstable::{RecoveredMember, check_format, first_panic};
@@ -22,6 +22,7 @@ use crate::config::{Config, ConfigError};
 use crate::directories::Directories;
 use crate::error::ServeError;
 use crate::listeners;
+use crate::offline::check_bootstrap;
 
 /// The time that requests in flight are given to finish when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -97,7 +98,7 @@ enum AfterStop {
 
 async fn run_once(
     config: &Config,
-    shutdown: impl Future<Output = ()>,
+    mut shutdown: impl Future<Output = ()> + Unpin,
     on_phase: &OnPhase,
     on_log_level: &OnLogLevel,
     on_start: Option<&OnStart>,
@@ -116,6 +117,11 @@ async fn run_once(
         .transpose()?;
     if etcd_lock.is_none() {
         options.check().map_err(ConfigError::from)?;
+        tokio::select! {
+            biased;
+            checked = check_bootstrap(config) => checked?,
+            () = &mut shutdown => return Ok(AfterStop::Exit),
+        }
     }
     let descriptors = if config.host.is_simulated() {
         FdBudget::from_limit(SIMULATED_DESCRIPTORS)
@@ -143,7 +149,10 @@ async fn run_once(
     let migration = Migration::attach(
         &mut recovered,
         &options,
-        Settings { auth_token_ttl: config.auth_token_ttl },
+        Settings {
+            auth_token_ttl: config.auth_token_ttl,
+            skips_v2_keys: config.accepted_losses.contains(&Loss::V2Keys),
+        },
     );
     let with_data = client_listeners.iter().filter(|(scope, _)| *scope != Scope::Probes);
     listeners::warn_of_plain_text(

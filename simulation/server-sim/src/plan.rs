@@ -207,7 +207,8 @@ kinds! {
         /// The cluster is restored from a snapshot, but some members get an older snapshot, no data
         /// at all, or an interrupted restore.
         RestoredDifferently,
-        /// All members are restored from the continuous backup.
+        /// All members are restored from the continuous backup. They may first be started with
+        /// empty directories.
         RestoredFromBucket,
         /// All members are rolled back to older copies of their data directories.
         AllRolledBack,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use tenure_backup::BootstrapError;
 use tenure_net::Url;
 use tenure_random::Random;
 use tenure_replica::MemberRecord;
@@ -25,6 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
+use crate::plan::Feature::{BucketDenying, BucketDown, BucketFlaky, BucketSlow};
 use crate::plan::{Feature, Plan};
 use crate::platform::{ControlPlane, SimulatedPlatform};
 
@@ -72,6 +74,10 @@ pub(crate) struct Server {
     pub(crate) machine: Machine,
     /// Whether the next process starts with `--initial-cluster-state=existing`.
     pub(crate) join_existing: Cell<bool>,
+    /// Whether the next process starts with `--bootstrap-with-majority`.
+    bootstrap_with_majority: Cell<bool>,
+    /// Whether the next process starts with `--bootstrap-despite-backup`.
+    bootstrap_despite_backup: Cell<bool>,
     /// Whether the next process starts with `--force-new-cluster`.
     pub(crate) force_new_cluster: Cell<bool>,
     /// Whether the server is a read replica.
@@ -132,6 +138,8 @@ impl Server {
             index,
             machine: simulation.machine(address(index)),
             join_existing: false.into(),
+            bootstrap_with_majority: false.into(),
+            bootstrap_despite_backup: plan.has(Feature::SharedBucket).into(),
             force_new_cluster: false.into(),
             is_read_replica: false.into(),
             member_name: None.into(),
@@ -169,6 +177,13 @@ impl Server {
             let (interrupt, interrupts) = mpsc::unbounded_channel();
             (spawn_local(self.clone().supervise(interrupts)), interrupt)
         });
+    }
+
+    /// Sets the flags with which the server helps to begin an empty cluster, whatever the other
+    /// members and the backup have. They stay until its data directory is replaced.
+    pub(crate) fn allow_empty_cluster(&self) {
+        self.bootstrap_with_majority.set(true);
+        self.bootstrap_despite_backup.set(true);
     }
 
     pub(crate) fn is_started(&self) -> bool {
@@ -241,6 +256,8 @@ impl Server {
         if let Some(copy) = copy {
             self.machine.replace_directory(DATA_DIR, copy);
         }
+        self.bootstrap_with_majority.set(false);
+        self.bootstrap_despite_backup.set(false);
         self.directory_replacements.update(|count| count + 1);
         self.given_member.set(self.member_id());
         self.control_plane.replaceable.borrow_mut().insert(self.index);
@@ -372,12 +389,13 @@ impl Server {
     }
 
     fn check_exit(&self, error: &ServeError, has_disk_fault: bool) {
-        use ServeError::{Start, Stopped};
+        use ServeError::{Backup, Start, Stopped};
         let what = || format!("{} exits: {error}", self.name());
         tracing::info!("supervisor: {}", what());
         let is_split = self.plan.may_fork();
         match error {
             Stopped(StopError::Refused { .. } | StopError::Removed { .. })
+            | Backup(BootstrapError::Timelines(_))
             | Start(
                 StartError::Refused { .. }
                 | StartError::OtherMember { .. }
@@ -389,6 +407,11 @@ impl Server {
                 if matches!(error, Stopped(StopError::Refused { .. })) && !has_disk_fault {
                     self.is_refused_permanently.set(true);
                 }
+            }
+            Backup(_) => {
+                let faults = [BucketDown, BucketFlaky, BucketDenying, BucketSlow];
+                let may_fail = faults.into_iter().any(|fault| self.plan.has(fault));
+                self.report.require(may_fail, Rule::MemberRuns, what);
             }
             // A recovery or a resize during an upgrade can leave only new members, which raise the
             // feature level. The advice works: this server's next start has the new release.
@@ -452,6 +475,8 @@ impl Server {
             initial_advertise_peer_urls: Some(own(PEER_PORT)),
             initial_cluster: Some(founders.join(",")),
             join_existing: self.join_existing.get(),
+            bootstrap_with_majority: self.bootstrap_with_majority.get(),
+            bootstrap_despite_backup: self.bootstrap_despite_backup.get(),
             force_new_cluster: self.force_new_cluster.get(),
             keep_leases: self.keep_leases.get(),
             backup: self.backup.borrow().clone(),
@@ -521,6 +546,8 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         initial_cluster: None,
         initial_cluster_token: None,
         join_existing: false,
+        bootstrap_with_majority: false,
+        bootstrap_despite_backup: false,
         force_new_cluster: false,
         keep_leases: false,
         accepted_losses: Vec::new(),

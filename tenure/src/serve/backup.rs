@@ -63,8 +63,8 @@ impl BackupArguments {
 
     /// Returns the backup configuration, or `None` without `--backup-url`.
     ///
-    /// Reads the key file but does not contact the bucket: a member must be able to start while the
-    /// bucket is unreachable.
+    /// Reads the key file but does not contact the bucket: a member with data must be able to start
+    /// while the bucket is unreachable.
     pub(super) fn config(&self) -> Result<Option<BackupConfig>, String> {
         if self.backup_url.is_empty() {
             let is_meant = self.backup_key_file.is_some() || self.backup_unencrypted;

@@ -98,6 +98,14 @@ pub(crate) struct ServeArguments {
     /// `member add`)
     #[arg(long, value_name = "STATE", default_value = "new", help_heading = "Membership")]
     initial_cluster_state: ClusterState,
+    /// Begin a new cluster once a majority of --initial-cluster has started, instead of all. Only
+    /// for the first start: a majority that has lost its data would serve an empty store
+    #[arg(long, help_heading = "Membership")]
+    bootstrap_with_majority: bool,
+    /// Begin an empty cluster even if --backup-url has data of an earlier one, or is unreachable.
+    /// Only for the first start
+    #[arg(long, help_heading = "Membership")]
+    bootstrap_despite_backup: bool,
     /// Disaster recovery after a permanent loss of quorum: start a one-member cluster from this
     /// member's data
     #[arg(long, help_heading = "Membership")]
@@ -367,6 +375,8 @@ impl ServeArguments {
             initial_cluster,
             initial_cluster_token: self.initial_cluster_token.clone(),
             join_existing: self.initial_cluster_state == ClusterState::Existing,
+            bootstrap_with_majority: self.bootstrap_with_majority,
+            bootstrap_despite_backup: self.bootstrap_despite_backup,
             force_new_cluster: self.force_new_cluster,
             keep_leases: self.keep_leases,
             accepted_losses: self.take_over.accepted_losses(),

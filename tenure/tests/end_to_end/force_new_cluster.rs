@@ -204,7 +204,9 @@ async fn an_empty_cluster_of_wiped_members_stops_when_the_survivor_returns() {
     cluster.members[2].kill();
     for lost in [0, 1] {
         fs::remove_dir_all(&cluster.members[lost].data_dir).expect("its data");
-        cluster.launch(lost);
+        let mut command = cluster.command(lost);
+        command.arg("--bootstrap-with-majority");
+        cluster.members[lost].launch(command);
     }
     cluster.healthy().await;
     cluster.launch(2);

@@ -8,6 +8,7 @@ use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 
 use crate::client::stream_channel;
 use crate::cluster::{Cluster, Member};
+use crate::continuous_backup::Backup;
 use crate::eventually;
 
 fn wipe(member: &mut Member) {
@@ -63,6 +64,55 @@ async fn a_wiped_majority_stays_stopped_even_while_the_intact_member_is_down() {
 }
 
 #[tokio::test]
+async fn a_wiped_majority_waits_for_the_member_that_is_down() {
+    let mut cluster = with_two_wiped().await;
+    cluster.members[0].kill();
+    (1..3).for_each(|position| cluster.launch(position));
+    cluster.members[1].await_log("--bootstrap-with-majority").await;
+    assert!(cluster.members[1].log().contains(&format!("\"{}\"", cluster.members[0].name)));
+    assert!(cluster.members[1].client().get("k").await.is_err(), "there is no empty store");
+    cluster.launch(0);
+    for member in &mut cluster.members[1..] {
+        assert_stops(member).await;
+    }
+}
+
+#[tokio::test]
+async fn no_empty_cluster_begins_beside_a_backup_unless_a_flag_allows_it() {
+    let backup = Backup::new();
+    let mut cluster = backup.cluster(1);
+    cluster.start().await;
+    cluster.members[0].client().put("k", "v").await.expect("a put");
+    backup.await_revision(2).await;
+    wipe(&mut cluster.members[0]);
+
+    cluster.launch(0);
+    assert!(!cluster.members[0].ended().await.success());
+    let log = cluster.members[0].log();
+    assert!(log.contains("earlier cluster") && log.contains("--bootstrap-despite-backup"), "{log}");
+    assert!(!cluster.members[0].data_dir.exists(), "a restore needs no cleanup");
+
+    let mut command = cluster.command(0);
+    command.arg("--bootstrap-despite-backup");
+    cluster.members[0].launch(command);
+    cluster.healthy().await;
+    assert_eq!(cluster.members[0].client().get("k").await.expect("a read"), None);
+}
+
+/// The advice for a lost cluster would do harm to one that serves.
+#[tokio::test]
+async fn a_wiped_member_of_a_running_cluster_is_not_told_to_restore_the_backup() {
+    let backup = Backup::new();
+    let mut cluster = backup.cluster(3);
+    cluster.start().await;
+    cluster.members[0].client().put("k", "v").await.expect("a put");
+    backup.await_revision(2).await;
+    wipe(&mut cluster.members[2]);
+    cluster.launch(2);
+    assert_stops(&mut cluster.members[2]).await;
+}
+
+#[tokio::test]
 async fn a_wiped_member_that_claims_to_join_stops_too() {
     let mut cluster = with_two_wiped().await;
     cluster.launch_joining(1);
@@ -89,11 +139,21 @@ async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
     assert_stops(&mut cluster.members[0]).await;
 }
 
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_first_start_needs_all_founders() {
+    let mut cluster = Cluster::new_in_process(3, |_| ());
+    (0..2).for_each(|position| cluster.launch(position));
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert!(cluster.members[0].client().put("k", "v").await.is_err());
+    cluster.launch(2);
+    cluster.healthy().await;
+}
+
 /// Returns a cluster with three members in `--initial-cluster`, of which the second has never
 /// started. The other two have committed a write and were killed. Only the third has been
 /// restarted.
 async fn with_one_of_two_founders() -> Cluster {
-    let mut cluster = Cluster::new_in_process(3, |_| ());
+    let mut cluster = Cluster::new_in_process(3, |config| config.bootstrap_with_majority = true);
     for position in [0, 2] {
         cluster.launch(position);
     }

@@ -34,6 +34,10 @@ pub struct Options {
     /// even if all other initial members have responded. If the cluster in fact exists already, the
     /// wait gives members that were added later time to connect.
     pub bootstrap_listen_us: u64,
+    /// Whether a majority of the founders may elect the first leader of an empty cluster after
+    /// `bootstrap_timeout_us`. Otherwise each needs a handshake with all others, because a majority
+    /// that has lost its data would begin a second cluster.
+    pub bootstrap_with_majority: bool,
     /// Whether a follower suspects its leader before the election timeout, when heartbeats that
     /// were regular stop arriving. A suspicion has the same effect as
     /// [`Replica::on_unreachable`](crate::Replica::on_unreachable).
@@ -180,6 +184,7 @@ impl Default for Options {
             imitates_next_release: false,
             bootstrap_timeout_us: 0,
             bootstrap_listen_us: 250_000,
+            bootstrap_with_majority: false,
             suspect_silent_leader: false,
             early_commit: EarlyCommit::Off,
             request_timeout_us: 7_000_000,

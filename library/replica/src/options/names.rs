@@ -27,6 +27,8 @@ pub struct OptionNames {
     pub listen_peer_urls: &'static str,
     /// The option that makes a member join an existing cluster.
     pub join_existing: &'static str,
+    /// The option that lets a majority of the initial members begin a cluster.
+    pub bootstrap_with_majority: &'static str,
     /// The option that makes a member the only member of its cluster.
     pub force_new_cluster: &'static str,
 }
@@ -42,6 +44,7 @@ impl OptionNames {
         initial_advertise_peer_urls: "Options::initial_advertise_peer_urls",
         listen_peer_urls: "Options::listen_peer_urls",
         join_existing: "Options::join_existing",
+        bootstrap_with_majority: "Options::bootstrap_with_majority",
         force_new_cluster: "Options::force_new_cluster",
     };
 }

@@ -315,6 +315,12 @@ impl Replica {
         self.peers.is_pinned(peer)
     }
 
+    /// The initial members that this member must hear from before it helps to begin an empty
+    /// cluster: see [`Options::bootstrap_with_majority`](crate::Options::bootstrap_with_majority).
+    pub fn awaited_founders(&self) -> Vec<NodeId> {
+        self.peers.awaited_founders(&self.shared)
+    }
+
     /// Whether a message from `from` would be accepted.
     ///
     /// The sender must be a member, or possibly a member that this one does not know yet because

@@ -2,6 +2,7 @@
 
 mod directories;
 pub(crate) mod force_new_cluster;
+pub(crate) mod founders;
 pub mod inherit;
 mod join;
 mod log_owner;

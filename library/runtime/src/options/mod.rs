@@ -26,6 +26,9 @@ const _: () =
 /// cluster ids as etcd.
 const DEFAULT_TOKEN: &str = "etcd-cluster";
 
+/// The time for which a new founder waits for the others before it takes part in Raft.
+pub(crate) const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The lag behind a quorum's acknowledgements, in microseconds, from which it is worth a message to
 /// tell a follower of a commit sooner.
 const DISTANT_FOLLOWER_US: u64 = 2_000;
@@ -45,6 +48,7 @@ impl Options {
             client_urls: Vec::new(),
             join_existing: false,
             bootstrap_alone: false,
+            bootstrap_with_majority: false,
             replace_if_lost: false,
             force_new_cluster: false,
             members_have_moved: false,
@@ -238,7 +242,8 @@ impl Options {
             if self.steps_down_at_stall { election_us * 2 } else { u64::MAX };
         options.raft.max_command_bytes = self.max_command_bytes;
         options.suspect_silent_leader = self.suspect_silent_leader;
-        options.bootstrap_timeout_us = 5_000_000;
+        options.bootstrap_timeout_us = BOOTSTRAP_TIMEOUT.as_micros() as u64;
+        options.bootstrap_with_majority = self.bootstrap_with_majority;
         options.request_timeout_us = self.request_timeout.as_micros() as u64 + 2 * election_us;
         options.feature_level = FeatureLevel(self.max_feature_level);
         options.imitates_next_release = self.imitates_next_release;

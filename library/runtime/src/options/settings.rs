@@ -71,6 +71,10 @@ settings! {
     /// only for the first start: a member that had lost its data directory would otherwise serve an
     /// empty state. Several founders need no such option, because they check each other.
     bootstrap_alone: bool,
+    /// Whether a majority of the members in `initial_cluster` may create a new, empty cluster after
+    /// waiting 5 s for the others. By default all of them must start. Set it only for the first
+    /// start: a majority that had lost its data would otherwise serve an empty state.
+    bootstrap_with_majority: bool,
     /// Whether a member that has lost its data directory and its database, or only its database, is
     /// replaced at its start. Set it on all members.
     ///

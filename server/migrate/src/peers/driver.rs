@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::settlement_log::SettlementLog;
-use super::{Event, MAX_EVENTS, Shared, View, lock, streams};
+use super::{Event, MAX_EVENTS, Settings, Shared, View, lock, streams};
 use crate::bridge::{self, Bridge, FollowError, Presence};
 use crate::format::members::hex;
 use crate::format::raftpb;
@@ -58,6 +58,7 @@ impl Driver {
         shared: Arc<Shared>,
         queue: mpsc::Receiver<Event>,
         options: &Options,
+        settings: Settings,
         recovered: &RecoveredMember,
     ) -> Driver {
         let max_leaderless_us =
@@ -66,7 +67,7 @@ impl Driver {
             bridge::Options {
                 rules: Rules::from_options(options),
                 max_leaderless_us,
-                skips_v2_keys: false,
+                skips_v2_keys: settings.skips_v2_keys,
             },
             recovered.replica(),
         );

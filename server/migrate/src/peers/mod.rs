@@ -54,6 +54,8 @@ const MAX_POSTS: usize = 4;
 pub struct Settings {
     /// The time after which an unused auth token expires.
     pub auth_token_ttl: Duration,
+    /// Whether the operator has accepted that the keys of etcd's v2 API are left out.
+    pub skips_v2_keys: bool,
 }
 
 /// An input that the migration's tasks send to the member's event loop, such as a message from
@@ -202,7 +204,7 @@ impl Migration {
             tracing::info!("following etcd until no etcd member is the leader");
         }
         if is_inheriting {
-            let driver = Driver::new(shared.clone(), queue, options, recovered);
+            let driver = Driver::new(shared.clone(), queue, options, settings, recovered);
             recovered.follow(Box::new(driver));
         }
         Migration { shared, revision }

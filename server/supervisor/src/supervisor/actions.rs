@@ -92,7 +92,12 @@ impl Supervisor {
     async fn create(&mut self, origin: Origin, replaced: History) -> Result<(), Failure> {
         match origin {
             Origin::OwnLog => return self.force(replaced).await,
-            Origin::Empty => _ = tenure_server::initialize(&self.founder_config()?).await?,
+            Origin::Empty => {
+                let config = self.founder_config()?;
+                let checked = tenure_server::check_bootstrap(&config).await;
+                checked.map_err(|error| Failure::Transient(error.to_string()))?;
+                tenure_server::initialize(&config).await?;
+            }
             Origin::Restore(recovery) => {
                 let record = self.status.data.as_ref().map(|_| self.volume.record()).transpose()?;
                 tenure_server::check_peers_stopped(&self.options.config, record).await?;

@@ -13,7 +13,8 @@ use tokio::time::sleep;
 use super::read_replica::make_read_replica;
 use super::recovery::{BOOTSTRAP_TIME, RecoveryOperator};
 use super::{
-    announce, await_rejection, despite_faults, let_members_meet, replace, start, stop, wipe,
+    allow_empty_cluster, announce, await_rejection, despite_faults, let_members_meet, replace,
+    start, stop, wipe,
 };
 use crate::cluster::LIVENESS_BOUND;
 use crate::coverage::Event;
@@ -60,6 +61,7 @@ impl RecoveryOperator {
     pub(crate) async fn bootstrap_two_clusters(self: &Rc<Self>) {
         let servers = self.cluster.shuffled();
         let checkers = self.begin();
+        allow_empty_cluster(&servers);
         start(&self.cluster, &servers[..2]).await;
         self.name_history(ORIGINAL).await;
         let_members_meet(&self.cluster).await;
@@ -72,12 +74,15 @@ impl RecoveryOperator {
         let (holder, others) = servers.split_at(1);
         let is_holder_down = cluster.percent(60);
         if is_holder_down {
-            // While the holder of the data is down, the wiped members are indistinguishable from
-            // the founders of a new cluster.
             stop(holder).await;
-            self.expect(others, None);
         }
         wipe(others).await;
+        // While the holder of the data is down, the wiped members are indistinguishable from the
+        // founders of a new cluster. They may begin one only if they are told to.
+        if is_holder_down && cluster.percent(50) {
+            allow_empty_cluster(others);
+            self.expect(others, None);
+        }
         start(cluster, others).await;
         if is_holder_down {
             sleep(BOOTSTRAP_TIME).await;
@@ -101,6 +106,7 @@ impl RecoveryOperator {
         let (holder, others) = servers.split_at(1);
         stop(holder).await;
         wipe(&others[..1]).await;
+        allow_empty_cluster(others);
         start(cluster, others).await;
         self.name_history("second").await;
         start(cluster, holder).await;
@@ -152,6 +158,7 @@ impl RecoveryOperator {
             // The lost members bootstrap an empty cluster while the survivor is down.
             stop(survivor).await;
             wipe(lost).await;
+            allow_empty_cluster(lost);
             self.expect(lost, None);
             for server in lost {
                 server.join_existing.set(false);
@@ -234,6 +241,7 @@ impl RecoveryOperator {
         };
         // The operator checks the backup before wiping anything.
         if let Some(restored) = restored {
+            self.start_beside_backup(servers).await;
             let create = async |config: &Config| {
                 let state = restored.state.clone();
                 restore_replayed(config, state, Term(restored.term), Keep::default()).await
@@ -242,6 +250,21 @@ impl RecoveryOperator {
             self.expect(servers, None);
         }
         despite_faults(&self.cluster, start(&self.cluster, servers)).await;
+    }
+
+    /// Sometimes wipes and starts all members, whose backup has a timeline. None of them may serve.
+    async fn start_beside_backup(&self, servers: &[Rc<Server>]) {
+        let cluster = &*self.cluster;
+        let may_look_unused =
+            cluster.plan.has(Feature::DeletedObjects) || cluster.plan.has(Feature::DifferingBucket);
+        if may_look_unused || cluster.percent(30) {
+            return;
+        }
+        self.withdraw_declared_recovery().await;
+        wipe(servers).await;
+        start(cluster, servers).await;
+        sleep(2 * BOOTSTRAP_TIME).await;
+        stop(servers).await;
     }
 
     async fn restore_and_forget_one(&self, servers: &[Rc<Server>]) {

@@ -11,8 +11,8 @@ use tokio::time::sleep;
 use super::copies::run_copy;
 use super::withheld_snapshot::run_unless_withheld;
 use super::{
-    add_all, await_new_members, await_rejection, force, let_members_meet, partition, replace,
-    start, stop, wipe,
+    add_all, allow_empty_cluster, await_new_members, await_rejection, force, let_members_meet,
+    partition, replace, start, stop, wipe,
 };
 use crate::cluster::Cluster;
 use crate::coverage::Event;
@@ -24,6 +24,9 @@ use crate::server::Server;
 /// operator mistake that this involves.
 pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     let mut servers = cluster.shuffled();
+    if how != Bootstrap::Together {
+        allow_empty_cluster(&servers);
+    }
     match how {
         Bootstrap::Together => return start(cluster, &servers).await,
         Bootstrap::WithSecondCluster => unreachable!("it is played as a disaster"),
@@ -54,9 +57,7 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     }
     stop(holder).await;
     wipe(wiped).await;
-    // With a late founder the wiped member must start as a joiner, since two empty founders would
-    // be a majority.
-    wiped[0].join_existing.set(how == Bootstrap::WithLateFounder || cluster.percent(50));
+    wiped[0].join_existing.set(cluster.percent(50));
     start(cluster, wiped).await;
     cluster.pause(8000).await;
     start(cluster, third).await;

@@ -85,6 +85,13 @@ async fn start(cluster: &Cluster, servers: &[Rc<Server>]) {
     }
 }
 
+/// Lets stopped servers begin an empty cluster without the other initial members.
+fn allow_empty_cluster(servers: &[Rc<Server>]) {
+    for server in servers {
+        server.allow_empty_cluster();
+    }
+}
+
 /// Stops the servers and empties their data directories. Clears their `is_healthy`, so that it is
 /// not a violation if the cluster later rejects them.
 async fn wipe(servers: &[Rc<Server>]) {

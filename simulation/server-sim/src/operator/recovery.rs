@@ -214,11 +214,7 @@ impl RecoveryOperator {
         create: impl AsyncFn(&Config) -> Result<(), ServeError>,
         history: &'static str,
     ) {
-        // A recovery that stayed in the declaration would act on the restored data too.
-        if self.cluster.control_plane.is_used.get() {
-            declaration::edit(&self.cluster, |declaration| declaration.recovery = None);
-            declaration::await_copies(&self.cluster).await;
-        }
+        self.withdraw_declared_recovery().await;
         for server in servers {
             wipe(from_ref(server)).await;
             tracing::info!("operator: restores {history} to {}", server.name());
@@ -232,6 +228,14 @@ impl RecoveryOperator {
             self.floors.borrow_mut()[server.index] = (!is_late).then(|| self.floor());
         }
         self.expect(servers, Some(history));
+    }
+
+    /// Removes a recovery that has stayed in the declaration, and would act on other data too.
+    pub(super) async fn withdraw_declared_recovery(&self) {
+        if self.cluster.control_plane.is_used.get() {
+            declaration::edit(&self.cluster, |declaration| declaration.recovery = None);
+            declaration::await_copies(&self.cluster).await;
+        }
     }
 
     pub(super) async fn force(&self, survivor: &Rc<Server>) {

@@ -209,6 +209,10 @@ impl Peers {
         self.start.bootstrap_deadline()
     }
 
+    pub(super) fn awaited_founders(&self, shared: &Shared) -> Vec<NodeId> {
+        self.start.awaited_founders(&shared.node, &shared.options, &self.record().history).collect()
+    }
+
     pub(super) fn end_bootstrap_if_due(&mut self, shared: &mut Shared) {
         self.start.end_bootstrap_if_due(shared);
     }
@@ -298,9 +302,8 @@ impl Peers {
         from: NodeId,
         message: &PeerMessage,
     ) -> bool {
-        let has_history = self.record().history.id.is_some();
-        if self.is_bootstrapping()
-            || self.start.is_unsafe_election(node, options, has_history, message)
+        let history = &self.record().history;
+        if self.is_bootstrapping() || self.start.is_unsafe_election(node, options, history, message)
         {
             return false;
         }

@@ -2,7 +2,8 @@
 //!
 //! A member that has lost its data cannot distinguish itself from a member of a new cluster. Only
 //! its peers can. A new founder therefore takes no part in Raft until it has had a handshake with
-//! every other founder, or the bootstrap timeout has expired.
+//! every other founder, or the bootstrap timeout has expired. After the timeout it follows a
+//! leader, but still does not help to begin an empty cluster without the others.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use tenure_raft::takeover::follows_predecessor;
 use tenure_raft::{EntryId, Index, Message, Node, NodeId, Restored, Time};
 
 use crate::Options;
-use crate::identity::is_first;
+use crate::identity::{History, InitialState, is_first};
 use crate::message::PeerMessage;
 use crate::replica::shared::Shared;
 
@@ -104,6 +105,27 @@ impl StartState {
         }
     }
 
+    /// The founders with which this member must have a handshake before it helps to elect the first
+    /// leader of an empty cluster. Any of them may have the data that this member has lost.
+    pub(super) fn awaited_founders<'a>(
+        &'a self,
+        node: &'a Node,
+        options: &Options,
+        history: &History,
+    ) -> impl Iterator<Item = NodeId> + use<'a> {
+        // A restore or an import is always deliberate, so a majority may begin from it.
+        let waits = options.bootstrap_timeout_us > 0
+            && !options.bootstrap_with_majority
+            && history.id.is_none()
+            && history.initial_state == InitialState::Empty
+            && is_new(node);
+        self.unmet_members(node).filter(move |_| waits)
+    }
+
+    fn unmet_members<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = NodeId> {
+        node.configuration().members().filter(|id| *id != node.id() && !self.accepted.contains(id))
+    }
+
     /// Whether a message belongs to an election in which this member must not take part, because
     /// its log is empty and its data may have been wiped. Its vote could elect a candidate that
     /// lacks entries which this member had acknowledged (paper §5.4.1 relies on every voter's log).
@@ -111,7 +133,7 @@ impl StartState {
         &self,
         node: &Node,
         options: &Options,
-        has_history: bool,
+        history: &History,
         message: &PeerMessage,
     ) -> bool {
         // A predecessor adds voters with empty logs, and may need their votes before it can send
@@ -121,7 +143,6 @@ impl StartState {
         if !is_guarded || !is_empty(node) {
             return false;
         }
-        let founders = node.configuration();
         match envelope.message {
             Message::PreVote { last, .. } | Message::RequestVote { last, .. }
                 if last.index > node.log().last_index() =>
@@ -129,18 +150,21 @@ impl StartState {
                 // A founder knows that it was not wiped once it has had a handshake with all other
                 // founders. A joining server begins as a learner, so its vote is not needed before
                 // it has entries.
-                let is_met = |id| id == node.id() || self.accepted.contains(&id);
-                let is_known_new = !founders.is_empty() && founders.members().all(is_met);
+                let is_known_new =
+                    !node.configuration().is_empty() && self.unmet_members(node).next().is_none();
                 // A member that has already voted took part in the first election, whose winner may
                 // have failed after its first entry.
                 !is_known_new && node.voted_for().is_none()
             }
             // A cluster with a history has entries, so an empty candidate could only begin a second
-            // one.
+            // one. A founder that has not responded may belong to such a cluster.
             Message::PreVote { .. }
             | Message::RequestVote { .. }
             | Message::PreVoteReply { .. }
-            | Message::RequestVoteReply { .. } => has_history,
+            | Message::RequestVoteReply { .. } => {
+                history.id.is_some()
+                    || self.awaited_founders(node, options, history).next().is_some()
+            }
             _ => false,
         }
     }
