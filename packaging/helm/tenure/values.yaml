@@ -42,6 +42,10 @@ networkPolicy:
 # roles do not apply to the ZooKeeper port.
 zookeeper:
   enabled: false
+  # An installation with this port needs client certificates, or --zookeeper-require-auth in
+  # extraArgs. Set this instead to let every pod that reaches the service use the znodes that no ACL
+  # protects.
+  allowAnonymous: false
 
 # Additional flags for `tenure serve`.
 extraArgs:

@@ -39,4 +39,8 @@ installation may find the volumes of an earlier one, so a new password could loc
 {{- if and $.Release.IsInstall (not (include "tenure.requiresLogin" $)) (not .allowAnonymous) }}
   {{- fail "the cluster would need no login: run `kubectl create secret generic NAME --from-literal password=PASSWORD`, and set rootPasswordSecret=NAME. For an existing cluster whose clients do not log in, set allowAnonymous=true" }}
 {{- end }}
+{{- $admitsZooKeeper := or .allowAnonymous .zookeeper.allowAnonymous (and .tls.serverSecret .tls.clientCertAuth) (contains "zookeeper-require-auth" (join " " .extraArgs)) }}
+{{- if and $.Release.IsInstall .zookeeper.enabled (not $admitsZooKeeper) }}
+  {{- fail "the ZooKeeper port would need no login, because rootPasswordSecret does not apply to it: use client certificates, or add --zookeeper-require-auth to extraArgs. If ACLs protect your znodes, or their clients do not log in, set zookeeper.allowAnonymous=true" }}
+{{- end }}
 {{- end }}
