@@ -2,7 +2,8 @@
 //!
 //! Most keys are the names of flags; some flags are in nested blocks instead, and some cannot be
 //! set in a file. As in etcd, keys are case-insensitive and an unknown key is not an error, but
-//! Tenure logs a warning for it. A misplaced key that would restrict access is an error.
+//! Tenure logs a warning for it. But a key that may be meant to restrict access is an error if it
+//! has no effect: a misplaced one, or an unknown one in a block of TLS settings.
 
 use super::etcd_flags::{DROPPED, EtcdFlag, Kind};
 use super::yaml::{self, Value};
@@ -69,6 +70,14 @@ const ONLY_FLAGS: [&str; 6] = [
 
 /// The parts of the names of the flags that restrict who may connect.
 const RESTRICTIONS: [&str; 4] = ["client-cert-auth", "trusted-ca-file", "crl-file", "-allowed-"];
+
+/// The blocks of TLS settings.
+const TLS_BLOCKS: [&str; 4] =
+    ["client-transport-security.", "peer-transport-security.", "clienttlsinfo.", "peertlsinfo."];
+
+/// The keys in TLS blocks that many files have from the samples of etcd's old releases. They
+/// restrict nothing more than a `trusted-ca-file` in the same block does.
+const OLD_TLS_KEYS: [&str; 2] = ["ca-file", "peer-client-cert-auth"];
 
 /// The separator for lists of allowed certificate names from a configuration file. Such a list is
 /// joined into one flag value, with this character before each name.
@@ -143,6 +152,8 @@ impl Settings {
                 && !key.contains('.')
             {
                 self.block(&inner, value, is_flag)?;
+            } else if TLS_BLOCKS.contains(&prefix) && is_set(value) && !is_redundant(key, block) {
+                return Err(unknown_tls_key(prefix, key));
             } else {
                 self.ignored.push(format!("{prefix}{key}"));
             }
@@ -157,8 +168,7 @@ impl Settings {
         for (key, value) in pairs.iter() {
             let flag = key.to_lowercase();
             let Some((path, _)) = NESTED.iter().find(|(_, name)| *name == flag) else { continue };
-            let restricts = RESTRICTIONS.iter().any(|part| flag.contains(part))
-                && text_of(&flag, value).is_none_or(|text| !text.is_empty() && text != "false");
+            let restricts = RESTRICTIONS.iter().any(|part| flag.contains(part)) && is_set(value);
             if restricts && self.flags.iter().all(|(name, _)| *name != flag) {
                 let (block, nested) = path.split_once('.').expect("the path is nested");
                 return Err(format!(
@@ -169,6 +179,31 @@ impl Settings {
         }
         Ok(())
     }
+}
+
+/// Whether `value` is anything but empty or false.
+fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::List(values) => !values.is_empty(),
+        value => value.text().is_none_or(|text| !text.is_empty() && text != "false"),
+    }
+}
+
+/// Whether `key` is one of the [`OLD_TLS_KEYS`], and `block` requires certificates without it.
+fn is_redundant(key: &str, block: &Value) -> bool {
+    let Value::Map(pairs) = block else { return false };
+    OLD_TLS_KEYS.contains(&&*key.to_lowercase())
+        && pairs.iter().any(|(key, it)| key.eq_ignore_ascii_case("trusted-ca-file") && is_set(it))
+}
+
+fn unknown_tls_key(prefix: &str, key: &str) -> String {
+    let known: Vec<_> = NESTED.iter().filter_map(|(path, _)| path.strip_prefix(prefix)).collect();
+    format!(
+        "{prefix}{key} is unknown, so it would keep nobody out: correct it, or remove it. The keys \
+         of this block are {}",
+        known.join(", ")
+    )
 }
 
 /// Returns the name of the flag that the configuration key with the dotted `path` would set, or
@@ -278,6 +313,22 @@ discovery-config: {client: {auth: {username: ann}}}
             settings(text),
             Ok(Settings { flags: Vec::new(), ignored: ignored.map(String::from).into() })
         );
+    }
+
+    #[test]
+    fn an_unknown_key_in_a_tls_block_is_refused_unless_it_loses_nothing() {
+        for (text, is_accepted) in [
+            ("client-transport-security: {client-cert-auht: true}", false),
+            ("client-transport-security: {trusted-ca-file: a, crl-file: b}", false),
+            ("client-transport-security: {ca-file: a, trusted-ca-file: ''}", false),
+            ("peer-transport-security: {peer-client-cert-auth: true}", false),
+            ("PeerTLSInfo: {AllowedCNs: [a]}", false),
+            ("client-transport-security: {ca-file: , client-cert-auht: false}", true),
+            ("client-transport-security: {ca-file: a, trusted-ca-file: a}", true),
+            ("peer-transport-security: {peer-client-cert-auth: true, trusted-ca-file: a}", true),
+        ] {
+            assert_eq!(settings(text).is_ok(), is_accepted, "{text}");
+        }
     }
 
     #[test]

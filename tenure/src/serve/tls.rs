@@ -1,9 +1,11 @@
 //! The TLS flags of `serve`, with etcd's names.
 
+use std::fmt;
 use std::path::PathBuf;
 
 use clap::Args;
-use tenure_server::{TlsProtocol, TlsSettings};
+use tenure_net::Url;
+use tenure_server::{Config, TlsProtocol, TlsSettings};
 
 use super::config_file::EXACT_ITEM;
 
@@ -161,9 +163,94 @@ impl TlsArguments {
     }
 }
 
+/// A flag that restricts access by certificates, for a side on which no listener uses TLS.
+#[derive(Debug)]
+pub(super) struct UnusedRestriction {
+    flag: &'static str,
+    urls_flag: &'static str,
+}
+
+impl fmt::Display for UnusedRestriction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let UnusedRestriction { flag, urls_flag } = self;
+        write!(
+            f,
+            "--{flag} would keep nobody out, because no URL in --{urls_flag} uses TLS: listen at \
+             an https:// URL, or remove the flag"
+        )
+    }
+}
+
+impl std::error::Error for UnusedRestriction {}
+
+/// Fails if a flag restricts access by certificates, but no listener would ask for one.
+pub(super) fn check_restrictions(config: &Config) -> Result<(), UnusedRestriction> {
+    let Config { client_tls: client, peer_tls: peer, .. } = config;
+    let zookeeper = config.listen_zookeeper_urls.iter().map(tenure_zookeeper::Address::url);
+    let others = [&config.listen_client_http_urls, &config.listen_metrics_urls];
+    let mut urls =
+        config.listen_client_urls.iter().chain(others.into_iter().flatten()).chain(zookeeper);
+    if !urls.any(Url::is_encrypted) {
+        refuse_any(
+            "listen-client-urls",
+            &[
+                ("client-cert-auth", client.client_cert_auth),
+                ("client-cert-allowed-cn", !client.allowed_cns.is_empty()),
+                ("client-cert-allowed-hostname", !client.allowed_hostnames.is_empty()),
+                ("client-crl-file", client.crl_file.is_some()),
+                ("trusted-ca-file", client.trusted_ca_file.is_some()),
+            ],
+        )?;
+    }
+    if config.listen_peer_urls.iter().any(Url::is_encrypted) {
+        return Ok(());
+    }
+    // The CAs and the CRL also serve outgoing connections. A cluster that changes to TLS one member
+    // at a time needs them at the members that still listen without it.
+    refuse_any(
+        "listen-peer-urls",
+        &[
+            ("peer-client-cert-auth", peer.client_cert_auth),
+            ("peer-cert-allowed-cn", !peer.allowed_cns.is_empty()),
+            ("peer-cert-allowed-hostname", !peer.allowed_hostnames.is_empty()),
+        ],
+    )
+}
+
+/// Fails for the first of the `flags` that is set.
+fn refuse_any(
+    urls_flag: &'static str,
+    flags: &[(&'static str, bool)],
+) -> Result<(), UnusedRestriction> {
+    let set = flags.iter().find(|(_, is_set)| *is_set);
+    set.map_or(Ok(()), |&(flag, _)| Err(UnusedRestriction { flag, urls_flag }))
+}
+
 #[cfg(test)]
 mod tests {
+    use clap::{Command, FromArgMatches};
+
     use super::*;
+    use crate::serve::flags::ServeArguments;
+
+    #[test]
+    fn a_restriction_needs_a_listener_with_tls() {
+        for (line, refused) in [
+            ("--client-cert-auth", Some("client-cert-auth")),
+            ("--trusted-ca-file=a --listen-peer-urls=https://[::1]:1", Some("trusted-ca-file")),
+            ("--peer-cert-allowed-cn=a --peer-trusted-ca-file=a", Some("peer-cert-allowed-cn")),
+            ("--peer-client-cert-auth", Some("peer-client-cert-auth")),
+            ("--peer-client-cert-auth --listen-peer-urls=http://[::1]:1,https://[::1]:2", None),
+            ("--trusted-ca-file=a --listen-zookeeper-urls=tls://[::1]:1", None),
+            ("--cert-file=a --key-file=a --peer-trusted-ca-file=a", None),
+        ] {
+            let command = ServeArguments::augment_args(Command::new("serve").no_binary_name(true));
+            let matches = command.try_get_matches_from(line.split(' ')).expect(line);
+            let arguments = ServeArguments::from_arg_matches(&matches).expect(line);
+            let result = check_restrictions(&arguments.config().expect(line));
+            assert_eq!(result.err().map(|error| error.flag), refused, "{line}");
+        }
+    }
 
     #[test]
     fn a_list_of_separators_is_not_an_empty_list() {
