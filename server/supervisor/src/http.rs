@@ -1,5 +1,6 @@
 //! HTTP/1.1 with one GET request per connection, on the sockets of a `Host`.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::error::Error;
 use std::future::ready;
@@ -15,6 +16,7 @@ use hyper_util::rt::TokioIo;
 use tenure_net::socket::Socket;
 use tenure_net::tls::{self, Stream, Tls};
 use tenure_net::{ConnectionLimiter, Listener, Url};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -28,8 +30,12 @@ const MAX_CONNECTIONS: usize = 16;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// A function that returns the status code and the body for a request's URI.
-pub(crate) type Handler = Arc<dyn Fn(&Uri) -> (StatusCode, String) + Send + Sync>;
+/// A function that returns the status code and the body for a request's URI. Its second argument is
+/// the reason why the client's certificate is not a member's, if it is not.
+pub(crate) type Handler = Arc<dyn Fn(&Uri, Option<&str>) -> (StatusCode, String) + Send + Sync>;
+
+/// The hosts of which a member's certificate names one: see [`Tls::check_member`].
+pub(crate) type MemberHosts = watch::Sender<BTreeSet<String>>;
 
 /// Requests `path` on a new connection to `url`, with an optional bearer token. Has no timeout.
 pub(crate) async fn get(
@@ -54,7 +60,7 @@ pub(crate) async fn get(
 }
 
 /// Responds to the requests at `listener` until the future is dropped.
-pub(crate) async fn serve(listener: Listener, handler: Handler) {
+pub(crate) async fn serve(listener: Listener, hosts: MemberHosts, handler: Handler) {
     let limiter = Arc::new(ConnectionLimiter::default());
     let mut connections = JoinSet::new();
     loop {
@@ -65,7 +71,7 @@ pub(crate) async fn serve(listener: Listener, handler: Handler) {
         };
         while connections.try_join_next().is_some() {}
         let (slot, evicted, _) = limiter.admit(remote.host(), MAX_CONNECTIONS);
-        let responding = respond(socket, listener.tls.clone(), handler.clone());
+        let responding = respond(socket, listener.tls.clone(), hosts.clone(), handler.clone());
         connections.spawn(async move {
             let _slot = slot;
             tokio::select! {
@@ -77,16 +83,23 @@ pub(crate) async fn serve(listener: Listener, handler: Handler) {
 }
 
 /// Serves one connection. Errors are not logged here, because the client reports them.
-async fn respond(socket: Socket, tls: Option<Arc<Tls>>, handler: Handler) -> Option<()> {
-    let stream = match tls {
+async fn respond(
+    socket: Socket,
+    tls: Option<Arc<Tls>>,
+    hosts: MemberHosts,
+    handler: Handler,
+) -> Option<()> {
+    let stream = match &tls {
         Some(tls) => tls.accept(socket).await.ok()?,
         None => Stream::Plain(socket),
     };
+    let refusal = tls.and_then(|tls| tls.check_member(&stream, hosts.borrow().clone()).err());
+    let refusal = refusal.map(|error| error.to_string());
     let service = service_fn(move |request: Request<Incoming>| {
         let (code, body) = if request.headers().contains_key(ORIGIN) {
             (StatusCode::FORBIDDEN, "web pages may not send requests to this port\n".to_owned())
         } else {
-            handler(request.uri())
+            handler(request.uri(), refusal.as_deref())
         };
         let mut response = Response::new(body);
         *response.status_mut() = code;

@@ -1,6 +1,6 @@
 //! The supervisor's two ports: one for its peers, and one for health probes while no member runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::declaration::{DeclaredMember, MAX_MEMBERS, host_of};
 use crate::error::SupervisorError;
-use crate::http::{self, Handler};
+use crate::http::{self, Handler, MemberHosts};
 use crate::invariants;
 use crate::status::{Poll, Status};
 
@@ -31,8 +31,15 @@ pub(crate) struct StatusPort {
     tls: Arc<Tls>,
     published: watch::Sender<Status>,
     /// The peer URLs of the processes that have recently read the status. Each sends its URL as the
-    /// query of its request.
-    callers: watch::Sender<BTreeSet<String>>,
+    /// query of its request. The value is whether it had a member's certificate.
+    callers: watch::Sender<BTreeMap<String, bool>>,
+    /// The callers without a member's certificate, among those that were taken last. Their status
+    /// may be forged, and is not read. They may also be unknown members that have data, so they
+    /// still count as callers, which prevents a bootstrap.
+    strangers: watch::Sender<BTreeSet<String>>,
+    /// The hosts of all declared and listed members since this process has started. A removed
+    /// member stays, so that it can learn of its removal.
+    hosts: MemberHosts,
     _listeners: JoinSet<()>,
 }
 
@@ -47,28 +54,37 @@ impl StatusPort {
         let urls = Vec::from_iter(urls);
         let tls = Tls::for_urls(&config.peer_tls, &config.tls_protocol_with_flag_names(), &urls)
             .map_err(ServeError::from)?;
+        let hosts = MemberHosts::new(hosts_in(&status).collect());
         let (published, current) = watch::channel(status);
-        let callers = watch::Sender::new(BTreeSet::new());
+        let callers = watch::Sender::new(BTreeMap::new());
         let recorder = callers.clone();
-        let handler: Handler = Arc::new(move |uri| match uri.path() {
+        let handler: Handler = Arc::new(move |uri, refusal| match uri.path() {
             STATUS_PATH => {
                 if let Some(url) = uri.query().filter(|url| host_of(url).is_some()) {
-                    recorder.send_if_modified(|urls| {
-                        urls.len() < MAX_MEMBERS && urls.insert(url.to_owned())
+                    recorder.send_modify(|urls| {
+                        if urls.len() < MAX_MEMBERS {
+                            *urls.entry(url.to_owned()).or_default() |= refusal.is_none();
+                        }
                     });
+                }
+                if let Some(why) = refusal {
+                    return (StatusCode::FORBIDDEN, format!("{why}\n"));
                 }
                 let json = serde_json::to_string(&*current.borrow());
                 (StatusCode::OK, json.expect("a status is valid JSON"))
             }
             _ => (StatusCode::NOT_FOUND, String::new()),
         });
-        let listeners = listen(config, &urls, Some(&tls), "declared-cluster-port", handler).await?;
+        let flag = "declared-cluster-port";
+        let listeners = listen(config, &urls, Some((&tls, &hosts)), flag, handler).await?;
         Ok(StatusPort {
             host: config.host.clone(),
             port,
             tls,
             published,
             callers,
+            strangers: watch::Sender::default(),
+            hosts,
             _listeners: listeners,
         })
     }
@@ -101,6 +117,7 @@ impl StatusPort {
 
     pub(crate) fn publish(&self, status: &Status) {
         invariants::check_step(&self.published.borrow(), status);
+        self.hosts.send_modify(|hosts| hosts.extend(hosts_in(status)));
         self.published.send_replace(status.clone());
     }
 
@@ -120,12 +137,20 @@ impl StatusPort {
 
     /// Returns the peer URLs of the processes that have read the status since the previous call.
     pub(crate) fn take_callers(&self) -> BTreeSet<String> {
-        self.callers.send_replace(BTreeSet::new())
+        let callers = self.callers.send_replace(BTreeMap::new());
+        let is_known =
+            |url: &str| host_of(url).is_some_and(|host| self.hosts.borrow().contains(&host));
+        let strangers = callers.iter().filter(|&(url, is_member)| !is_member && !is_known(url));
+        self.strangers.send_replace(strangers.map(|(url, _)| url.clone()).collect());
+        callers.into_keys().collect()
     }
 
     /// Reads the status of whichever process is at `peer_url`, which must be a valid TCP URL. The
     /// request does not name this process, or the two would poll each other as callers forever.
     pub(crate) async fn poll_url(&self, peer_url: &str) -> Poll {
+        if self.strangers.borrow().contains(peer_url) {
+            return Poll::Unreadable(format!("{peer_url} has no member's certificate"));
+        }
         self.get(peer_url, STATUS_PATH).await
     }
 
@@ -141,6 +166,9 @@ impl StatusPort {
             Err(error) => return Poll::Silent(format!("{url}: {error}")),
         };
         let response = http::get(socket, url, &self.tls, path, None).await;
+        if let Ok((StatusCode::FORBIDDEN, why)) = &response {
+            return Poll::Unreadable(format!("{url}: {}", String::from_utf8_lossy(why).trim_end()));
+        }
         match response.and_then(|(_, body)| Ok(serde_json::from_slice(&body)?)) {
             Ok(status) => Poll::Status(status),
             Err(error) => Poll::Unreadable(format!("{url}: {error}")),
@@ -171,7 +199,7 @@ impl Probes {
             return Ok(());
         }
         let response = self.response.subscribe();
-        let handler: Handler = Arc::new(move |uri| {
+        let handler: Handler = Arc::new(move |uri, _| {
             let path = uri.path();
             let (is_ready, message) = response.borrow().clone();
             let succeeds = path == "/livez" || path == "/readyz" && is_ready;
@@ -192,17 +220,27 @@ impl Probes {
 async fn listen(
     config: &Config,
     urls: &[Url],
-    tls: Option<&Arc<Tls>>,
+    tls: Option<(&Arc<Tls>, &MemberHosts)>,
     flag: &'static str,
     handler: Handler,
 ) -> Result<JoinSet<()>, SupervisorError> {
+    let (tls, hosts) = tls.unzip();
+    let hosts = hosts.cloned().unwrap_or_default();
     let mut tasks = JoinSet::new();
     for url in urls {
         let bound = config.host.bind(url, tls, config.socket_reuse_port).await;
         let failed = |source| SupervisorError::Listen { url: url.to_string(), flag, source };
-        tasks.spawn(http::serve(bound.map_err(failed)?, handler.clone()));
+        tasks.spawn(http::serve(bound.map_err(failed)?, hosts.clone(), handler.clone()));
     }
     Ok(tasks)
+}
+
+/// Returns the hosts of the process, of the declared members and of the cluster's members.
+fn hosts_in(status: &Status) -> impl Iterator<Item = String> {
+    let declared = status.declaration.iter().flat_map(|declaration| &declaration.members);
+    let urls = declared.chain([&status.process]).map(|member| &member.peer_url);
+    let listed = status.data.iter().flat_map(|data| &data.state.member_urls);
+    urls.chain(listed).filter_map(|url| host_of(url))
 }
 
 /// Replaces the port of a TCP URL.

@@ -3,6 +3,7 @@
 use std::fs;
 
 use tempfile::TempDir;
+use tenure_launcher::free_ports;
 use tenure_net::tls::{self, Tls, TlsProtocol, TlsSettings};
 use tenure_net::{Url, socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -10,6 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::backups::run;
 use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
 use crate::eventually;
+use crate::process::{Process, tenure};
 use crate::tls::{Authority, files};
 
 const HOST: &str = "127.0.0.1";
@@ -50,14 +52,23 @@ impl Pki {
             ("peer-cert-file", &*format!("{name}.pem")),
             ("peer-key-file", &format!("{name}.key")),
             ("peer-trusted-ca-file", "ca.pem"),
+            ("cert-file", "member.pem"),
+            ("key-file", "member.key"),
             ("trusted-ca-file", "ca.pem"),
         ];
+        let client = format!("{HOST}:{}", cluster.members[position].client_port);
+        command.arg(format!("--listen-client-urls=http://{client},https://{client}"));
         command.args(files(self.directory.path(), &own)).args(flags);
         cluster.members[position].launch(command);
     }
 
     /// Whether the peer port responds to a client that presents `NAME.pem`.
     async fn is_served(&self, port: u16, name: &str) -> bool {
+        self.get(port, name, "/members").await.starts_with("HTTP/1.1 200")
+    }
+
+    /// Returns the response to a client that presents `NAME.pem`.
+    async fn get(&self, port: u16, name: &str, path: &str) -> String {
         let file = |name: &str| Some(self.directory.path().join(name));
         let mut settings = TlsSettings::default();
         settings.cert_file = file(&format!("{name}.pem"));
@@ -67,11 +78,12 @@ impl Pki {
         let url: Url = format!("https://{HOST}:{port}").parse().expect("a URL");
         let socket = socket::connect(&url).await.expect("the member listens");
         let mut stream = tls::connect(&url, socket, &own).await.expect("a handshake");
+        let request = format!("GET {path} HTTP/1.1\r\nConnection: close\r\n\r\n");
         let mut response = Vec::new();
         // A refusal may come as a reset, at either step.
-        let _ = stream.write_all(b"GET /members HTTP/1.1\r\nConnection: close\r\n\r\n").await;
+        let _ = stream.write_all(request.as_bytes()).await;
         let _ = stream.read_to_end(&mut response).await;
-        response.starts_with(b"HTTP/1.1 200")
+        String::from_utf8_lossy(&response).into_owned()
     }
 }
 
@@ -103,6 +115,41 @@ async fn an_applications_certificate_is_not_a_peers() {
         }
         cluster.members[0].kill();
     }
+}
+
+#[tokio::test]
+async fn the_status_port_refuses_an_applications_certificate() {
+    let pki = Pki::new();
+    pki.authority.issue_for(&["localhost"], "web", "web", 2);
+    pki.authority.issue_for(&["127.0.0.2"], "declared", "declared", 3);
+    let [peer_port, status_port, client_port] = [(); 3].map(|()| free_ports(1));
+    let member =
+        |it| format!(r#"{{"name": "n{it}", "peer_url": "https://127.0.0.{it}:{peer_port}"}}"#);
+    let directory = pki.directory.path();
+    let declaration = format!(r#"{{"members": [{}, {}]}}"#, member(1), member(2));
+    fs::write(directory.join("members.json"), declaration).expect("a file");
+    let line = format!(
+        "serve --name=n1 --declared-cluster=file:members.json \
+         --declared-cluster-port={status_port} --listen-peer-urls=https://{HOST}:{peer_port} \
+         --initial-advertise-peer-urls=https://{HOST}:{peer_port} \
+         --listen-client-urls=https://{HOST}:{client_port} \
+         --advertise-client-urls=https://{HOST}:{client_port} \
+         --cert-file=member.pem --key-file=member.key --trusted-ca-file=ca.pem \
+         --peer-cert-file=member.pem --peer-key-file=member.key --peer-trusted-ca-file=ca.pem"
+    );
+    let mut command = tenure();
+    command.current_dir(directory).args(line.split(' '));
+    let process = Process::start(command, &directory.join("n1.log"));
+    eventually("it waits for n2", async || process.log().contains("n2").then_some(())).await;
+    for (name, code) in [("member", 200), ("declared", 200), ("web", 403)] {
+        let response = pki.get(status_port, name, "/status").await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {code}")), "{name}: {response}");
+    }
+
+    // The caller may be an unknown member with data, but its status is not believed.
+    pki.get(status_port, "web", &format!("/status?https://127.0.0.3:{peer_port}")).await;
+    let warning = "has called, and may have data";
+    eventually(warning, async || process.log().contains(warning).then_some(())).await;
 }
 
 #[tokio::test]
