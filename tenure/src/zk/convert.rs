@@ -23,7 +23,7 @@ pub(super) struct ConvertArguments {
     /// repeated
     #[arg(short = 'D', value_name = "NAME=VALUE", allow_hyphen_values = true)]
     properties: Vec<String>,
-    /// The directory for tenure.yaml and the certificates
+    /// The directory for tenure.yaml, the certificates and the password of root
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
     /// The server's id [default: the file myid in its dataDir]
@@ -108,7 +108,7 @@ fn yaml(conversion: &Conversion) -> String {
     text
 }
 
-/// Creates a file that only its owner can read, since it may have a key or a password's hash.
+/// Creates a file that only its owner can read, since it may have a key or a password.
 fn write_private(path: &Path, content: &str) -> std::io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(content.as_bytes())?;

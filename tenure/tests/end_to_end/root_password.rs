@@ -1,6 +1,7 @@
 //! `--root-password-file`: a member enables authentication before it serves any client. Also the
 //! recovery from a lost password.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -8,12 +9,14 @@ use std::time::Duration;
 use tenure_api::ApiError;
 use tenure_api::pb::authpb::UserAddOptions;
 use tenure_api::pb::etcdserverpb as pb;
+use tenure_launcher::free_ports;
 use tenure_server::Config;
 use tokio::time::sleep;
 
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::commands::tenure_at;
+use crate::process::{Process, tenure};
 use crate::users::{FLAGS, auth, get, put, refused, sign_in, with};
 use crate::{eventually, http, tls};
 
@@ -153,6 +156,45 @@ async fn a_byte_order_mark_is_no_part_of_a_password() {
     let add = ["user", "add", "ann", "--interactive=false", "--user=root", "--password-file", path];
     tenure_at(&cluster.endpoints(), &add, "\u{feff}pä\r\n");
     sign_in(port, "ann", "pä").await.expect("a token");
+}
+
+#[tokio::test]
+async fn a_converted_server_with_a_protected_znode_saves_a_snapshot_and_adds_a_member() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    let [zookeeper, peer, etcd, import] = [(); 4].map(|()| free_ports(1));
+    let zoo_cfg =
+        format!("clientPortAddress=127.0.0.1\nclientPort={zookeeper}\nadmin.enableServer=false");
+    std::fs::write(directory.join("zoo.cfg"), zoo_cfg).expect("a file");
+    let command = |line: &str| {
+        let mut command = tenure();
+        command.current_dir(directory).args(line.split(' '));
+        command
+    };
+    let run = |line: &str| {
+        let output = command(line).output().expect("it starts");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+        if output.status.success() { Ok(text) } else { Err(text) }
+    };
+    let ports = format!("--peer-port={peer} --etcd-port={etcd} --import-port={import}");
+    let report = run(&format!("zk convert-config zoo.cfg --output=. --data-dir=data {ports}"));
+    assert!(report.expect("a conversion").contains("--user root --password-file"));
+    let metadata = std::fs::metadata(directory.join("root.password")).expect("a password");
+    assert_eq!(metadata.permissions().mode() & 0o777, 0o600);
+    let config = std::fs::read_to_string(directory.join("tenure.yaml")).expect("a file");
+    let config = config.replace("\nlisten-zookeeper-import-url", "\n#");
+    std::fs::write(directory.join("tenure.yaml"), config).expect("a file");
+
+    let _member =
+        Process::start(command("serve --config-file=tenure.yaml"), &directory.join("log"));
+    let create = format!("zk create /secret --acl=ip:10.0.0.1:r --server=127.0.0.1:{zookeeper}");
+    eventually("a protected znode", async || run(&create).ok()).await;
+    let endpoints = format!("--endpoints=127.0.0.1:{etcd}");
+    let root = format!("{endpoints} --user=root --password-file=root.password");
+    eventually("a snapshot", async || run(&format!("snapshot save a.db {root}")).ok()).await;
+    run(&format!("snapshot save b.db {endpoints}")).expect_err("no login");
+    let url = format!("--peer-urls=http://127.0.0.1:{}", free_ports(1));
+    run(&format!("member add zk2 --learner {url} {root}")).expect("a new member");
 }
 
 /// Encodes `text` as the `>` of Windows PowerShell does.

@@ -31,7 +31,8 @@ pub(crate) fn to_status(error: Error) -> Status {
             Status::unknown("auth: token signing attempted with verify-only key")
         }
         Error::ProtectedZnodes => Status::permission_denied(format!(
-            "tenure: {error}: start a member with --root-password-file and log in, or accept the \
+            "tenure: {error}: restart a member with --root-password-file FILE, which enables \
+             authentication, and log in with --user root --password-file FILE; or accept the \
              exposure with --zookeeper-expose-znodes"
         )),
         Error::Overloaded(limit) => {

@@ -16,6 +16,9 @@ use super::{SiteError, ZooCfg, error_at, read_myid};
 /// The distance between the ports of members that share a host.
 const PORT_STEP: u16 = 10;
 
+/// The name of the file with the password of the user root.
+const ROOT_PASSWORD_FILE: &str = "root.password";
+
 /// The names of the settings that tune ZooKeeper's own storage, replication or threads. A name that
 /// ends with a dot is a prefix.
 const UNNECESSARY: [&str; 30] = [
@@ -90,7 +93,7 @@ pub struct Target {
 pub struct Conversion {
     /// The keys of the configuration file with their values. A dot separates a block from its key.
     pub keys: Vec<(&'static str, String)>,
-    /// The names and contents of the certificates and private keys that the keys refer to.
+    /// The names and contents of the certificates, private keys and passwords that the keys name.
     pub files: Vec<(String, String)>,
     /// The names of the settings that were not carried over, each with a reason or advice.
     pub dropped: Vec<(String, String)>,
@@ -168,6 +171,7 @@ impl Converter<'_> {
         self.admin_server()?;
         self.limits()?;
         self.authentication()?;
+        self.root_password(ensemble, id)?;
         self.list_the_rest();
         Ok(())
     }
@@ -228,11 +232,34 @@ impl Converter<'_> {
         }
         self.set("initial-advertise-peer-urls", own_url);
         self.set("listen-peer-urls", listen_url);
-        // Any client of this port can read all znodes.
         let etcd_url = format!("http://127.0.0.1:{}", port_of(ensemble, id, self.target.etcd_port));
         self.set("listen-client-urls", &etcd_url);
         self.set("advertise-client-urls", etcd_url);
         if has_tls { self.peer_tls() } else { Ok(()) }
+    }
+
+    /// Gives the first voter a generated password for root, without which nobody could save a
+    /// snapshot or add a member once a znode is protected. That member enables authentication for
+    /// the whole cluster. Each host is converted alone, so the others could not get the same one.
+    fn root_password(&mut self, ensemble: &Ensemble, id: u64) -> Result<(), String> {
+        let voter = ensemble.servers.iter().find(|(_, server)| !server.is_observer);
+        let first = voter.map_or(id, |(&first, _)| first);
+        let mut file = ROOT_PASSWORD_FILE.to_owned();
+        let advice = if first == id {
+            let mut random = [0; 16];
+            getrandom::fill(&mut random).map_err(|error| format!("no random password: {error}"))?;
+            self.out.files.push((file.clone(), format!("{:032x}\n", u128::from_be_bytes(random))));
+            file = self.target.directory.join(file).to_string_lossy().into_owned();
+            self.set("root-password-file", &file);
+            "No other server gets this file, so keep a copy".to_owned()
+        } else {
+            format!("The conversion of server.{first} writes that file")
+        };
+        self.out.notes.push(format!(
+            "commands at the etcd port, such as `tenure snapshot save` and `tenure member add`, \
+             need `--user root --password-file {file}`. {advice}"
+        ));
+        Ok(())
     }
 
     fn client_ports(&mut self, own: Option<&Server>) -> Result<(), String> {

@@ -50,6 +50,19 @@ fn the_dynamic_file_and_myid_give_the_members() {
 }
 
 #[test]
+fn only_the_first_voter_gets_a_password_for_root() {
+    let zoo_cfg =
+        "dataDir=DIR\nclientPort=1\nserver.1=a:1:2:observer\nserver.2=b:1:2\nserver.3=c:1:2";
+    let of = |id| convert(&[("zoo.cfg", zoo_cfg), ("myid", id)], &[]).expect("valid files");
+    assert_eq!(value(&of("2"), "root-password-file"), Some("/etc/tenure/root.password"));
+    assert_ne!(of("2").files, of("2").files);
+    for other in [of("1"), of("3")] {
+        assert!(other.files.is_empty() && value(&other, "root-password-file").is_none());
+        assert!(other.notes.concat().contains("server.2 writes"), "{:?}", other.notes);
+    }
+}
+
+#[test]
 fn a_setting_counts_only_where_zookeeper_reads_it() {
     let zoo_cfg =
         "clientPort : 2181 \njute.maxbuffer=4000000\nskipACL=true\nsuperUser=a\nsyncLimit 5";
