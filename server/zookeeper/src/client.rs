@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use tenure_net::socket;
 use tenure_net::tls::{self, Stream, Tls};
-use tenure_store::znodes::{Code, ImportStep, Kind, Node, Stat, perms};
+use tenure_store::znodes::{AclEntry, Code, ImportStep, Kind, Node, Stat, perms};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -288,24 +288,92 @@ impl Client {
     /// sequence counter of its parent by `count`. Fails as [`Client::create`] and
     /// [`Client::delete`] do.
     pub async fn create_and_delete(&mut self, path: &str, count: u32) -> Result<(), ClientError> {
-        let open = [Permission { perms: perms::ALL, scheme: "world".into(), id: "anyone".into() }];
         let put = |out: &mut Vec<u8>| {
             for _ in 0..count {
-                put_multi_header(opcode::CREATE, false, -1, out);
-                put_bytes(path.as_bytes(), out);
-                put_nullable(None, out);
-                put_acl(&open, out);
-                out.put_i32(0);
-                put_multi_header(opcode::DELETE, false, -1, out);
-                put_bytes(path.as_bytes(), out);
-                out.put_i32(-1);
+                put_create(path, &open_acl(), out);
+                put_delete(path, out);
             }
+        };
+        self.multi(&put).await?.map_or(Ok(()), |(_, error)| Err(ClientError::Refused(error)))
+    }
+
+    /// Checks that this client has `permission` on the znode `path`, without changing anything.
+    /// `permission` is `CREATE`, `DELETE` or `WRITE`, and is tried out in a multi that is aborted.
+    ///
+    /// # Errors
+    ///
+    /// Fails as such a write would, or if the connection fails.
+    pub async fn probe(&mut self, path: &str, permission: i32) -> Result<(), ClientError> {
+        match self.aborted(&|out| put_probe(path, permission, out)).await? {
+            (0, error) if !is_permitted(permission, error) => Err(ClientError::Refused(error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether `acl` would give this client `permission`, without changing anything. The
+    /// [probe](Client::probe) uses a child of `parent`; `None` if that cannot be created.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server does not accept the ACL, or if the connection fails.
+    pub async fn probe_acl(
+        &mut self,
+        parent: &str,
+        acl: &[Permission],
+        permission: i32,
+    ) -> Result<Option<bool>, ClientError> {
+        let path = probe_path(parent);
+        let put = |out: &mut Vec<u8>| {
+            put_create(&path, acl, out);
+            put_probe(&path, permission, out);
+        };
+        match self.aborted(&put).await? {
+            (0, error) if error == Code::InvalidAcl as i32 => Err(ClientError::Refused(error)),
+            (0, _) => Ok(None),
+            (index, error) => Ok(Some(index > 1 || is_permitted(permission, error))),
+        }
+    }
+
+    /// Sends a read whose frame has `bytes`, without the field for its length.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the connection does. A server closes it if the request is above its size limit.
+    pub async fn probe_size(&mut self, bytes: usize) -> Result<(), ClientError> {
+        // The header, the path and the flag for a watch take 14 bytes.
+        let put = |out: &mut Vec<u8>| {
+            put_bytes(b"/", out);
+            out.put_bytes(0, 1 + bytes.saturating_sub(14));
+        };
+        match self.call(opcode::EXISTS, &put, |_| Some(())).await {
+            Err(ClientError::Refused(_)) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Sends the operations of `put` in a multi whose last operation always fails. Returns the
+    /// index and the error of the first operation that has failed.
+    async fn aborted(
+        &mut self,
+        put: &(dyn Fn(&mut Vec<u8>) + Sync),
+    ) -> Result<(usize, i32), ClientError> {
+        let put = |out: &mut Vec<u8>| {
+            put(out);
+            put_delete("/", out);
+        };
+        self.multi(&put).await?.ok_or_else(|| io::Error::other("the response is malformed").into())
+    }
+
+    async fn multi(
+        &mut self,
+        put: &(dyn Fn(&mut Vec<u8>) + Sync),
+    ) -> Result<Option<(usize, i32)>, ClientError> {
+        let put = |out: &mut Vec<u8>| {
+            put(out);
             put_multi_header(-1, true, -1, out);
         };
-        match self.call(opcode::MULTI, &put, multi_error).await? {
-            0 => Ok(()),
-            error => Err(ClientError::Refused(error)),
-        }
+        let (index, error) = self.call(opcode::MULTI, &put, multi_error).await?;
+        Ok((error != 0).then_some((index, error)))
     }
 
     pub(crate) async fn import(&mut self, step: &ImportStep) -> Result<(), ClientError> {
@@ -343,16 +411,64 @@ fn put_acl(acl: &[Permission], out: &mut Vec<u8>) {
     });
 }
 
-/// Returns the error with which a multi was aborted, or 0. All results of an aborted multi are
-/// errors, and those before the failed operation have the code 0.
-fn multi_error(reader: &mut Reader) -> Option<i32> {
+fn open_acl() -> [Permission; 1] {
+    [AclEntry::OPEN.into()]
+}
+
+fn put_create(path: &str, acl: &[Permission], out: &mut Vec<u8>) {
+    put_multi_header(opcode::CREATE, false, -1, out);
+    put_bytes(path.as_bytes(), out);
+    put_nullable(None, out);
+    put_acl(acl, out);
+    out.put_i32(0);
+}
+
+fn put_delete(path: &str, out: &mut Vec<u8>) {
+    put_multi_header(opcode::DELETE, false, -1, out);
+    put_bytes(path.as_bytes(), out);
+    out.put_i32(-1);
+}
+
+fn probe_path(parent: &str) -> String {
+    format!("{}/tenure-probe", parent.trim_end_matches('/'))
+}
+
+/// Encodes an operation of a multi that needs `permission` on the znode `path`.
+fn put_probe(path: &str, permission: i32, out: &mut Vec<u8>) {
+    match permission {
+        perms::CREATE => put_create(&probe_path(path), &open_acl(), out),
+        perms::DELETE => put_delete(&probe_path(path), out),
+        _ => {
+            assert_eq!(permission, perms::WRITE, "a multi can use no other permission");
+            put_multi_header(opcode::SET_DATA, false, -1, out);
+            put_bytes(path.as_bytes(), out);
+            put_bytes(b"probe", out);
+            out.put_i32(-1);
+        }
+    }
+}
+
+/// Whether the operation of [`put_probe`] gets `error` only after `permission` was checked.
+fn is_permitted(permission: i32, error: i32) -> bool {
+    matches!(
+        (permission, Code::from_number(error)),
+        (perms::CREATE, Some(Code::NodeExists))
+            | (perms::DELETE, Some(Code::NoNode | Code::NotEmpty))
+    )
+}
+
+/// Returns the index of the operation that has aborted a multi and its error, which is 0 if there
+/// is none. All results of an aborted multi are errors, and those before that one have the code 0.
+fn multi_error(reader: &mut Reader) -> Option<(usize, i32)> {
+    let mut index = 0;
     while let (opcode::ERROR, false, _) = (reader.int()?, reader.boolean()?, reader.int()?) {
         let error = reader.int()?;
         if error != 0 {
-            return Some(error);
+            return Some((index, error));
         }
+        index += 1;
     }
-    Some(0)
+    Some((index, 0))
 }
 
 fn text(reader: &mut Reader) -> Option<String> {
@@ -371,6 +487,6 @@ mod tests {
             out.put_i32(error);
         }
         put_multi_header(-1, true, -1, &mut out);
-        assert_eq!(multi_error(&mut Reader(out.into())), Some(Code::NoAuth as i32));
+        assert_eq!(multi_error(&mut Reader(out.into())), Some((1, Code::NoAuth as i32)));
     }
 }

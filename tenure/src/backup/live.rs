@@ -7,11 +7,11 @@ use tenure_api::pb::mvccpb::KeyValue;
 use tenure_ctl::KeyRestore;
 use tenure_ctl::options::Options;
 use tenure_net::tls::{Tls, TlsProtocol, TlsSettings};
-use tenure_store::znodes::Tree;
 use tenure_store::{RangeRequest, Snapshot};
 use tenure_zookeeper::{Address, Client};
 
-use super::{print, znode_restore};
+use super::znode_restore::{AcceptedLosses, ZnodeRestore};
+use super::{print, znode_plan};
 use crate::stderr;
 
 /// The number of keys that are read from the restored state at a time.
@@ -32,10 +32,8 @@ pub(super) struct LiveRestore {
     /// Authenticate at the ZooKeeper port with the digest scheme
     #[arg(long, value_name = "USER:PASSWORD", env = "ZOOKEEPER_DIGEST", hide_env_values = true)]
     digest: Option<String>,
-    /// Do not restore the sequence counters of znodes. New sequential znodes may then sort before
-    /// the restored ones, or fail with NodeExists
-    #[arg(long, requires = "prefix")]
-    skip_sequence_counters: bool,
+    #[command(flatten)]
+    losses: AcceptedLosses,
     #[command(flatten)]
     how: KeyRestore,
     #[command(flatten)]
@@ -54,7 +52,7 @@ impl LiveRestore {
         let tree = state.tree();
         let mut pairs = pairs(state, prefix).peekable();
         let keys = self.includes(Namespace::Keys, pairs.peek().is_some());
-        let znodes = self.includes(Namespace::Znodes, znode_restore::has_prefix(tree, prefix));
+        let znodes = self.includes(Namespace::Znodes, znode_plan::has_prefix(tree, prefix));
         if !keys && !znodes {
             return Err(self.nothing_found(prefix));
         }
@@ -64,18 +62,33 @@ impl LiveRestore {
                 "No {kind} had this prefix, so {kind}s are pruned only with --only {kind}s."
             ));
         }
-        let heading = |text| if keys && znodes { print(text) } else { Ok(()) };
-        // The znodes come first, so that nothing is written if their address is missing.
-        if znodes {
-            heading("# znodes\n")?;
-            let rest = if keys { ". The keys were left as they are: see --only keys" } else { "" };
-            self.restore_znodes(tree, prefix).await.map_err(|error| format!("{error:#}{rest}"))?;
+        if !znodes {
+            return self.how.run(&self.connection, prefix, &mut pairs).await;
         }
-        if keys {
-            heading("# keys\n")?;
-            self.how.run(&self.connection, prefix, &mut pairs).await?;
-        }
-        Ok(())
+        let unchanged = |error: anyhow::Error| format!("{error:#}. Nothing was changed");
+        let text = str::from_utf8(prefix).context("a prefix of znodes must be UTF-8");
+        let text = text.map_err(unchanged)?;
+        let mut client = self.connect().await.map_err(unchanged)?;
+        let restore = async {
+            let prepared = ZnodeRestore::prepare(&mut client, self.how, self.losses, tree, text);
+            let znodes = prepared.await.map_err(unchanged)?;
+            // The keys come between the check of the znodes and their writes, so that a wrong
+            // address or login at either port fails before anything is written.
+            if keys {
+                print("# keys\n")?;
+                let run = self.how.run(&self.connection, prefix, &mut pairs);
+                let result = client.keep_alive(run).await;
+                let result = result.unwrap_or_else(|error| Err(format!("--zookeeper: {error}")));
+                result.map_err(|why| {
+                    format!("{why}. The znodes were left as they are: see --only znodes")
+                })?;
+                print("# znodes\n")?;
+            }
+            znodes.run(&mut client).await.map_err(|error| format!("{error:#}"))
+        };
+        let result = restore.await;
+        client.close().await;
+        result
     }
 
     /// Whether the restore covers `namespace`. If nothing in it had the prefix, a prune would
@@ -98,8 +111,7 @@ impl LiveRestore {
         format!("no {kind} had the prefix \"{}\" at that moment. {advice}", prefix.escape_ascii())
     }
 
-    async fn restore_znodes(&self, tree: &Tree, prefix: &[u8]) -> anyhow::Result<()> {
-        let prefix = str::from_utf8(prefix).context("a prefix of znodes must be UTF-8")?;
+    async fn connect(&self) -> anyhow::Result<Client> {
         let addresses = self.zookeeper.as_ref().context(
             "znodes with this prefix are restored through the cluster's ZooKeeper port: \
              add --zookeeper HOST:PORT",
@@ -115,11 +127,7 @@ impl LiveRestore {
         if let Some(credentials) = &self.digest {
             client.authenticate(credentials).await.context("--digest")?;
         }
-        let with_counters = !self.skip_sequence_counters;
-        let result =
-            znode_restore::restore(&mut client, self.how, with_counters, tree, prefix).await;
-        client.close().await;
-        result
+        Ok(client)
     }
 }
 

@@ -8,7 +8,9 @@ mod progress;
 mod restore;
 mod verify;
 mod znode_changes;
+mod znode_check;
 mod znode_counters;
+mod znode_plan;
 mod znode_restore;
 
 use std::ffi::OsString;

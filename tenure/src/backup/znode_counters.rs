@@ -5,8 +5,7 @@
 //! counter, and so do all later ones. ZooKeeper's protocol cannot set a counter, so the restore
 //! creates and deletes a child until the counter has its value from the backup.
 
-use anyhow::{Context, Result};
-use tenure_store::znodes::{Code, Node, QUOTA_PATH, Stat, Tree};
+use tenure_store::znodes::{Node, QUOTA_PATH, Stat, Tree};
 use tenure_zookeeper::{Client, ClientError};
 
 use crate::stderr;
@@ -31,32 +30,13 @@ pub(super) fn may_be_in_use(tree: &Tree, node: &Node) -> bool {
         && (stat.num_children == 0 || tree.children(node).any(is_sequential))
 }
 
-/// Advances the counter of the cluster's znode to that of `old`, its version in the backup. Returns
-/// false if the cluster refuses that, and fails if the connection breaks.
-pub(super) async fn restore(client: &mut Client, old: &Node) -> Result<bool> {
-    let path = String::from_utf8_lossy(old.path());
-    match advance(client, &path, counter(&old.stat())).await {
-        // The walk has reported why the znode is missing.
-        Err(ClientError::Refused(code)) if code == Code::NoNode as i32 => Ok(true),
-        Err(error @ ClientError::Refused(_)) => {
-            stderr::print_line(&format!("failed: the sequence counter of {path}: {error}"));
-            Ok(false)
-        }
-        result => result
-            .map(|()| true)
-            .with_context(|| format!("stopped at {path}; run the command again to finish")),
-    }
+/// Returns the distance from the counter of the cluster's znode, if there is one, to that of `old`.
+pub(super) fn distance(present: Option<&Stat>, old: &Node) -> u32 {
+    counter(&old.stat()).saturating_sub(present.map_or(0, counter))
 }
 
-/// Reports, in a dry run, that [`restore`] would take long.
-pub(super) async fn preview(client: &mut Client, old: &Node) {
-    let target = counter(&old.stat());
-    if target < LONG_DISTANCE {
-        return;
-    }
-    let path = String::from_utf8_lossy(old.path());
-    let current = client.stat(&path).await.map_or(0, |stat| counter(&stat));
-    let distance = target.saturating_sub(current);
+/// Reports that [`advance`] takes long, if it does.
+pub(super) fn announce(path: &str, distance: u32) {
     if distance >= LONG_DISTANCE {
         stderr::print_line(&format!(
             "Note: the sequence counter of {path} has to advance, for which --apply creates and \
@@ -65,11 +45,13 @@ pub(super) async fn preview(client: &mut Client, old: &Node) {
     }
 }
 
-async fn advance(client: &mut Client, path: &str, target: u32) -> Result<(), ClientError> {
-    let mut distance = target.saturating_sub(counter(&client.stat(path).await?));
-    if distance >= LONG_DISTANCE {
-        stderr::print_line(&format!("Advancing the sequence counter of {path} by {distance}."));
-    }
+/// Advances the counter of the cluster's znode `path` by `distance`.
+pub(super) async fn advance(
+    client: &mut Client,
+    path: &str,
+    mut distance: u32,
+) -> Result<(), ClientError> {
+    announce(path, distance);
     let child = format!("{}/{CHILD}", path.trim_end_matches('/'));
     let max_count = REQUEST_BYTES.div_ceil(PAIR_BYTES + 2 * child.len()) as u32;
     while distance > 0 {

@@ -242,7 +242,8 @@ async fn a_restore_fails_instead_of_leaving_a_sequence_counter_behind() {
     let to = setup.mark("key").await;
     setup.zk(&["delete /app"]).await;
     let error = setup.restore(&to, "--prefix=/app --apply").await.expect_err("a read-only parent");
-    assert!(error.contains("failed: the sequence counter of /app"), "{error}");
+    assert!(error.contains("refused: the sequence counter of /app"), "{error}");
+    assert_eq!(setup.zk(&["ls /"]).await, "zookeeper\n");
     let flags = "--prefix=/app --apply --skip-sequence-counters";
     setup.restore(&to, flags).await.expect("the loss is accepted");
 }
@@ -266,15 +267,91 @@ async fn a_restore_fails_instead_of_ignoring_znodes() {
     assert_eq!(actions(&output), ["overwrite: /app/key"]);
     // The parent does not have this prefix, but is needed.
     let error = setup.restore(&to, "--prefix=/app/ --apply").await.expect_err("no permission");
-    assert!(error.contains("failed: /app/a/secret: NoAuth"), "{error}");
+    assert!(error.contains("refused: /app/a/secret: NoAuth"), "{error}");
+    assert_eq!(setup.zk(&["ls /"]).await, "zookeeper\n");
+    let flags = "--prefix=/app/ --apply --only=znodes --skip-refused-znodes";
+    let output = setup.restore(&to, flags).await.expect("the loss is accepted");
+    assert!(output.contains("skip, since the cluster refuses it: /app/a/secret"), "{output}");
+    assert_eq!(client.get("/app/key").await.expect("a read").as_deref(), Some("new"));
     assert_eq!(setup.zk(&["ls /app"]).await, "a\nb\n");
     let output = setup.restore(&to, "--prefix= --apply --digest=ann:secret").await.expect("all");
-    assert_eq!(actions(&output), ["create: /app/a/secret", "overwrite: /app/key"]);
+    assert_eq!(actions(&output), ["overwrite: /app/key", "create: /app/a/secret"]);
     assert_eq!(client.get("/app/key").await.expect("a read").as_deref(), Some("old"));
 
     setup.zk(&["create /later"]).await;
     setup.restore(&to, "--prefix=/later --apply --prune --only=znodes").await.expect("a prune");
     assert_eq!(setup.zk(&["ls /"]).await, "app\nzookeeper\n");
+}
+
+#[tokio::test]
+async fn a_restore_that_a_present_acl_forbids_changes_nothing() {
+    let setup = Setup::new().await;
+    setup.zk(&["create /app", "create /app/acl", "create /app/dir"]).await;
+    setup.zk(&["create /app/dir/lost", "create /app/a", "create /app/open"]).await;
+    setup.zk(&["create /app/open/lost", "set-acl /app/open auth::cdrwa"]).await;
+    let to = setup.mark("key").await;
+    setup.zk(&["delete /app/a", "delete /app/dir/lost", "create /app/dir/new"]).await;
+    setup.zk(&["set-acl /app/acl world:anyone:r", "set-acl /app/dir world:anyone:r"]).await;
+    // The restored ACL of this znode permits what the present one forbids.
+    setup.zk(&["delete /app/open/lost", "set-acl /app/open world:anyone:ra"]).await;
+
+    for flags in ["--prefix=/app --prune", "--prefix=/app --prune --apply"] {
+        let flags = format!("{flags} --digest=ann:secret");
+        let error = setup.restore(&to, &flags).await.expect_err(&flags);
+        let refused = error.lines().filter_map(|line| line.strip_prefix("refused: "));
+        let paths: Vec<_> = refused.filter_map(|rest| rest.split(": NoAuth").next()).collect();
+        assert_eq!(paths, ["/app/acl", "/app/dir", "/app/dir/lost", "/app/dir/new"], "{error}");
+        assert!(error.contains("Nothing was changed"), "{error}");
+        assert_eq!(setup.zk(&["ls /app", "ls /app/open"]).await, "acl\ndir\nopen\n");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_that_exceeds_a_limit_changes_nothing() {
+    let mut setup = Setup::new().await;
+    setup.zk(&["create /app", "create /app/a", "create /app/b"]).await;
+    let mut session = Session::open(setup.port, 40_000, None).await;
+    assert_eq!(session.call(&create("/app/c", &vec![0; 140_000], 0)).await, 0);
+    let to = setup.mark("key").await;
+    setup.zk(&["delete /app/a", "delete /app/b", "delete /app/c"]).await;
+    let limits = "create /zookeeper/quota/app/zookeeper_limits countHardLimit=3";
+    let stats = "create /zookeeper/quota/app/zookeeper_stats";
+    setup.zk(&["create /zookeeper/quota/app", limits, stats]).await;
+    let error = setup.restore(&to, "--prefix=/app --apply").await.expect_err("a quota");
+    assert!(error.contains("refused: /app/c: 4 znodes in /app exceed"), "{error}");
+    assert_eq!(setup.zk(&["ls /app"]).await, "");
+
+    setup.cluster.members[0].terminate().await;
+    let mut command = crate::zookeeper::command(&setup.cluster, 0, setup.port);
+    command.arg("--zookeeper-max-request-bytes=140052");
+    setup.cluster.members[0].launch(command);
+    setup.cluster.healthy().await;
+    let flags = "--prefix=/app --apply --skip-refused-znodes";
+    let error = setup.restore(&to, flags).await.expect_err("a size");
+    assert!(error.contains("/app/c needs a request of 140053 bytes"), "{error}");
+    assert_eq!(setup.zk(&["ls /app"]).await, "");
+}
+
+#[tokio::test]
+async fn a_counter_is_restored_although_a_child_is_refused() {
+    let backup = Backup::new();
+    let mut cluster = backup.cluster(1);
+    let port = free_ports(1);
+    let mut command = crate::zookeeper::command(&cluster, 0, port);
+    command.arg("--zookeeper-enforce-quota");
+    cluster.members[0].launch(command);
+    cluster.healthy().await;
+    backup.await_revision(1).await;
+    let setup = Setup { cluster, backup, port };
+    setup.zk(&["create /app", "create /app/n -s", "create /app/n -s long"]).await;
+    let to = setup.mark("key").await;
+    setup.zk(&["delete /app/n0000000000", "delete /app/n0000000001", "delete /app"]).await;
+    let limits = "create /zookeeper/quota/app/zookeeper_limits byteHardLimit=3";
+    let stats = "create /zookeeper/quota/app/zookeeper_stats";
+    setup.zk(&["create /zookeeper/quota/app", limits, stats]).await;
+    setup.restore(&to, "--prefix=/app --apply --skip-refused-znodes").await.expect("a restore");
+    setup.zk(&["create /app/n -s"]).await;
+    assert_eq!(setup.zk(&["ls /app"]).await, "n0000000000\nn0000000002\n");
 }
 
 #[tokio::test]
