@@ -312,6 +312,11 @@ impl Failure {
         Self { message: self.message.map(|message| format!("{what} ({message})")), ..self }
     }
 
+    /// Adds a line to the message.
+    fn followed_by(self, line: &str) -> Self {
+        Self { message: self.message.map(|message| format!("{message}\n{line}")), ..self }
+    }
+
     /// Creates a failure without a message, for an error that has already been printed.
     fn silent(exit_code: u8) -> Self {
         Self { exit_code, message: None }

@@ -276,3 +276,21 @@ async fn a_lease_from_before_a_recovery_keeps_its_key_and_is_renewed_only_with_t
         assert_eq!(ask(&cluster, &["get", "lock"]).await.as_deref(), Ok("lock\nheld\n"));
     }
 }
+
+#[tokio::test]
+async fn a_member_without_a_quorum_replaces_a_snapshot_only_with_the_flag() {
+    let mut cluster = Cluster::start_three().await;
+    cluster.members[0].client().put("key", "").await.expect("a put");
+    let directory = TempDir::new().expect("a directory");
+    let file = directory.path().join("saved.db");
+    fs::write(&file, "earlier").expect("a write");
+    cluster.members[1].kill();
+    cluster.members[2].kill();
+    let endpoint = format!("--endpoints=127.0.0.1:{}", cluster.members[0].client_port);
+    let save = ["snapshot", "save", file.to_str().expect("text"), &endpoint];
+    let error = run(&save).await.expect_err("the others may have later writes");
+    assert!(error.contains("--allow-stale"), "{error}");
+    assert_eq!(fs::read(&file).expect("a file"), b"earlier");
+    run(&[&save[..], &["--allow-stale"]].concat()).await.expect("a snapshot");
+    run(&["snapshot", "status", save[2]]).await.expect("it is valid");
+}

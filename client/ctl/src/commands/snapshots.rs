@@ -1,6 +1,7 @@
 //! The commands `snapshot save`, which saves the cluster's state as an etcd database file, and
 //! `snapshot status`, which prints a summary of such a file.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -10,12 +11,17 @@ use std::path::{Path, PathBuf};
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use bytes::Bytes;
 use prost::Message;
+use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
-use tenure_api::pb::etcdserverpb::{SnapshotRequest, SnapshotResponse, StatusRequest};
+use tenure_api::pb::etcdserverpb::{
+    RangeRequest, SnapshotRequest, SnapshotResponse, StatusRequest,
+};
 use tenure_api::pb::mvccpb::KeyValue;
 use tenure_api::znodes::{BUILT_IN_RECORDS, ZNODES_BUCKET};
+use tenure_connection::retry;
 use tonic::{Status, Streaming};
 
+use crate::commands::kv::client;
 use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::output::SnapshotPrinter;
@@ -32,6 +38,14 @@ pub struct SaveArguments {
     /// FILE.cluster
     #[arg(long)]
     keep_other_cluster: bool,
+    /// Save the member's state even if no quorum confirms that it is current; the snapshot may then
+    /// lack acknowledged writes
+    #[arg(long)]
+    allow_stale: bool,
+    /// Save the snapshot even if the value of an old revision is lost; the history up to that
+    /// revision is then left out
+    #[arg(long)]
+    skip_lost_history: bool,
 }
 
 /// Arguments of `snapshot status`.
@@ -43,32 +57,133 @@ pub struct StatusArguments {
     file: Vec<PathBuf>,
 }
 
+/// A snapshot that a member has begun to send.
+struct Transfer {
+    chunks: Streaming<SnapshotResponse>,
+    /// The revision that the snapshot must have reached, or 0 with `--allow-stale`.
+    min_revision: i64,
+    /// The cluster's id, with `--keep-other-cluster`.
+    cluster_id: Option<u64>,
+}
+
 /// Runs `tenure snapshot save`.
 pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result<(), Failure> {
     let path = &arguments.file;
-    let call = async |connection| {
-        let mut client = MaintenanceClient::new(connection);
-        let mut header = None;
-        if arguments.keep_other_cluster {
-            header = client.status(StatusRequest {}).await?.into_inner().header;
-        }
-        Ok(client.snapshot(SnapshotRequest {}).await?.map(|chunks| (header, chunks)))
-    };
-    let (header, chunks) = connection::request(options, Kind::Read, call).await?.into_inner();
+    let Transfer { chunks, min_revision, cluster_id } = begin(options, arguments).await?;
     let part = path.with_added_extension("part");
-    let saved = receive(chunks, &part).await;
-    let version = saved.and_then(|version| {
-        if let Some(header) = header {
-            keep_other_cluster(path, header.cluster_id)?;
+    let saved = async {
+        let version = receive(chunks, &part).await?;
+        check_complete(options, arguments, &part, min_revision).await?;
+        if let Some(cluster_id) = cluster_id {
+            keep_other_cluster(path, cluster_id)?;
         }
         fs::rename(&part, path).map(|()| version)
-    });
-    let version = version.map_err(|error| {
+    };
+    let version = saved.await.map_err(|error| {
         // The partial file may not exist.
         let _ = fs::remove_file(&part);
         Failure::new(exit::ERROR, format!("cannot save {}: {error}", path.display()))
     })?;
     print(format!("Snapshot saved at {}\nServer version {version}\n", path.display()).as_bytes())
+}
+
+/// Requests the snapshot. A member sends its own state, however old that is. But after a
+/// linearizable read at that member, the state has all writes that were acknowledged before.
+async fn begin(options: &Options, arguments: &SaveArguments) -> Result<Transfer, Failure> {
+    let is_unconfirmed = Cell::new(false);
+    let call = async |connection: connection::Connection| {
+        let mut min_revision = 0;
+        if !arguments.allow_stale {
+            // Set first, because a timeout cancels this call.
+            is_unconfirmed.set(true);
+            let read = client(options, connection.clone()).range(probe()).await;
+            is_unconfirmed.set(read.as_ref().is_err_and(retry::is_transient));
+            min_revision = read?.into_inner().header.unwrap_or_default().revision;
+        }
+        let mut client = MaintenanceClient::new(connection);
+        let mut cluster_id = None;
+        if arguments.keep_other_cluster {
+            let status = client.status(StatusRequest {}).await?.into_inner();
+            cluster_id = status.header.map(|header| header.cluster_id);
+        }
+        let chunks = client.snapshot(SnapshotRequest {}).await?.into_inner();
+        Ok(Transfer { chunks, min_revision, cluster_id })
+    };
+    connection::request(options, Kind::Read, call).await.map_err(|failure| {
+        if is_unconfirmed.get() {
+            failure.followed_by(
+                "No quorum has confirmed the member's state, so a snapshot may lack acknowledged \
+                 writes (accept that with --allow-stale).",
+            )
+        } else {
+            failure
+        }
+    })
+}
+
+/// Returns a linearizable read that needs no value. Whoever may save a snapshot may read any key.
+fn probe() -> RangeRequest {
+    RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() }
+}
+
+/// Checks that the snapshot at `path` lacks neither recent writes nor history, except as far as the
+/// flags accept that.
+async fn check_complete(
+    options: &Options,
+    arguments: &SaveArguments,
+    path: &Path,
+    min_revision: i64,
+) -> io::Result<()> {
+    if arguments.allow_stale && arguments.skip_lost_history {
+        return Ok(());
+    }
+    let (compact_revision, revision) =
+        revisions_of(&File::open(path)?).map_err(io::Error::other)?;
+    // A proxy may have sent the read and the request for the snapshot to different members.
+    if revision < min_revision {
+        return Err(io::Error::other(format!(
+            "the snapshot has revision {revision}, but the cluster had reached {min_revision} \
+             (accept that with --allow-stale)"
+        )));
+    }
+    if arguments.skip_lost_history || compact_revision <= 1 {
+        return Ok(());
+    }
+    // A member leaves out a lost value by compacting the snapshot further than its own state.
+    let before = RangeRequest {
+        revision: compact_revision - 1,
+        serializable: arguments.allow_stale,
+        ..probe()
+    };
+    let is_kept = async |connection| match client(options, connection).range(before.clone()).await {
+        Err(status) if status.message() == ApiError::Compacted.message() => Ok(false),
+        read => read.map(|_| true),
+    };
+    let (because, detail) = match connection::request(options, Kind::Read, is_kept).await {
+        Ok(false) => return Ok(()),
+        Ok(true) => ("an old value is lost, so the snapshot lacks", String::new()),
+        Err(failure) => ("the snapshot may lack", format!("\n{failure}")),
+    };
+    Err(io::Error::other(format!(
+        "{because} history before revision {compact_revision} that the cluster has \
+         (accept that with --skip-lost-history){detail}"
+    )))
+}
+
+/// Returns the revision at which a database file is compacted, and its current revision.
+fn revisions_of(file: &dyn tenure_bolt::Source) -> Result<(i64, i64), tenure_bolt::BoltError> {
+    let main = |bytes: &[u8]| bytes.first_chunk().map_or(0, |main| i64::from_be_bytes(*main));
+    // An empty store has revision 1.
+    let (mut compacted, mut last) = (0, 1);
+    tenure_bolt::read_all(file, |bucket, pair| match pair {
+        Some((key, _)) if bucket == "key" => last = main(&key),
+        Some((key, value)) if bucket == "meta" && key == "scheduledCompactRev" => {
+            compacted = main(&value);
+        }
+        _ => {}
+    })?;
+    // A compaction may have removed the last record.
+    Ok((compacted, last.max(compacted)))
 }
 
 /// Renames the snapshot at `path` unless it is known to be of the cluster `cluster_id`, and records
@@ -255,6 +370,30 @@ mod tests {
         ] {
             let error = status_of(&bytes).expect_err(said);
             assert!(error.contains(said), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_must_have_reached_the_revision_of_the_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let arguments = SaveArguments {
+            file: directory.path().join("a.db"),
+            keep_other_cluster: false,
+            allow_stale: false,
+            skip_lost_history: true,
+        };
+        let options = Options::from_defaults();
+        let check =
+            async |least| check_complete(&options, &arguments, &arguments.file, least).await;
+        let compacted = ("scheduledCompactRev".into(), record(9, b"", "").0);
+        for (records, meta, revision) in [
+            (vec![], vec![], 1),
+            (vec![record(2, b"", "a"), record(5, b"t", "a")], vec![], 5),
+            (vec![record(2, b"", "a")], vec![compacted], 9),
+        ] {
+            fs::write(&arguments.file, file(&[("key", records), ("meta", meta)])).unwrap();
+            check(revision).await.unwrap();
+            assert!(check(revision + 1).await.unwrap_err().to_string().contains("--allow-stale"));
         }
     }
 

@@ -22,7 +22,7 @@ async fn requests_are_logged_with_their_client_and_without_secrets() {
         ("get a --user ann:secret".to_owned(), ["WARN", "failed to authenticate", "ann"]),
         (format!("put /db/a secret {ANN}"), ["denied", "ann", "/db/a"]),
         (format!("watch /db/b {ANN}"), ["denied", "ann", "/db/b"]),
-        (format!("snapshot save file {ANN}"), ["denied", "ann", "Snapshot"]),
+        (format!("snapshot save file --allow-stale {ANN}"), ["denied", "ann", "Snapshot"]),
         (format!("user grant-role ann root {ROOT}"), ["INFO", "granted", "user ann, role root"]),
         (format!("snapshot save file {ROOT}"), ["INFO", "sent a snapshot", "root"]),
         (format!("auth disable {ROOT}"), ["INFO", "disabled authentication", "root"]),
