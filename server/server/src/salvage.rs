@@ -14,40 +14,52 @@ use crate::error::ServeError;
 use crate::flag_names::FLAG_NAMES;
 
 /// Writes a snapshot of a stopped member to the new file `output`. The snapshot has the state after
-/// the member's whole log, without the values that cannot be read.
+/// the member's whole log, without the values that cannot be read. `accept` sees these losses
+/// before anything is written.
 ///
 /// # Errors
 ///
-/// Fails if `data_dir` is not a readable Tenure data directory, or if `output` exists or cannot be
-/// written.
-pub fn salvage(
+/// Fails if `data_dir` is not a readable Tenure data directory, if `accept` fails, or if `output`
+/// exists or cannot be written.
+pub fn salvage<E: From<ServeError>>(
     data_dir: &Path,
     wal_dir: Option<&Path>,
     output: &Path,
-) -> Result<Salvaged, ServeError> {
-    let failed = |op, path: &Path, source| StartError::File { op, path: path.to_owned(), source };
+    accept: impl FnOnce(&Salvaged) -> Result<(), E>,
+) -> Result<Salvaged, E> {
+    let (salvaged, term) = read(data_dir, wal_dir)?;
+    accept(&salvaged)?;
+    write(&salvaged, term, output)?;
+    Ok(salvaged)
+}
+
+/// Replays the member's log. Returns the result, and the term of the last entry.
+fn read(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(Salvaged, u64), ServeError> {
     let layout = Layout::new(data_dir, wal_dir);
     layout.check_access()?;
     if !layout.belongs_to_tenure() {
-        return Err(failed(
-            "read",
-            data_dir,
-            io::Error::other("it is not a data directory of Tenure"),
-        )
-        .into());
+        let why = io::Error::other("it is not a data directory of Tenure");
+        return Err(failed("read", data_dir, why));
     }
     let options = Options::new("salvage", data_dir, "")
         .log_dir(wal_dir.map(Path::to_owned))
         .option_names(&FLAG_NAMES);
     let Stopped { state, last, .. } = read_stopped(&options, Kv::default().salvaging().into())?;
-    let salvaged = state.machine::<Kv>().salvaged();
+    Ok((state.machine::<Kv>().salvaged(), last.term.0))
+}
+
+fn write(salvaged: &Salvaged, term: u64, output: &Path) -> Result<(), ServeError> {
     let file = File::options().write(true).create_new(true).mode(0o600).open(output);
     let mut out = BufWriter::new(file.map_err(|source| failed("create", output, source))?);
-    let written = tenure_etcd::write_snapshot(&salvaged.state, last.term.0, &mut out);
+    let written = tenure_etcd::write_snapshot(&salvaged.state, term, &mut out);
     if let Err(source) = written.and_then(|()| out.flush()).and_then(|()| out.get_ref().sync_all())
     {
         let _ = fs::remove_file(output);
-        return Err(failed("write", output, source).into());
+        return Err(failed("write", output, source));
     }
-    Ok(salvaged)
+    Ok(())
+}
+
+fn failed(op: &'static str, path: &Path, source: io::Error) -> ServeError {
+    StartError::File { op, path: path.to_owned(), source }.into()
 }

@@ -118,7 +118,10 @@ async fn a_lost_value_raises_an_alarm_and_backups_and_new_members_omit_it() {
         Code::DataLoss
     );
     let revision = client.put(&key(0), &value(0)).await.expect("the alarm refuses no writes");
-    run(&save).await.expect("only history is lost");
+    let error = run(&save).await.expect_err("it would lack history");
+    assert!(error.contains("is lost") && error.contains("--skip-lost-history"), "{error}");
+    assert!(!file.exists());
+    run(&[&save[..], &["--skip-lost-history"]].concat()).await.expect("only history is lost");
     assert_filled(&restored(save[2]).await.members[0].client(), 0).await;
 
     let (position, _) = add(&mut cluster, 0, &[]).await;
@@ -130,6 +133,7 @@ async fn a_lost_value_raises_an_alarm_and_backups_and_new_members_omit_it() {
     for member in &cluster.members {
         await_alarms(&member.client(), &[]).await;
     }
+    run(&save).await.expect("the cluster has no more history than the snapshot");
 }
 
 #[tokio::test]
@@ -160,6 +164,10 @@ async fn salvage_saves_all_other_keys_of_a_member_that_cannot_replay_its_log() {
     client.alarm(disarm).await.expect_err("the member cannot authorize that");
     cluster.members[0].kill();
 
+    let error = run(&salvage).await.expect_err("it would lack keys");
+    assert!(error.contains(&key(1)) && error.contains("--skip-lost-values"), "{error}");
+    assert!(!fs::exists(&file).expect("a directory"));
+    let salvage = [&salvage[..], &["--skip-lost-values"]].concat();
     let report = run(&salvage).await.expect("a snapshot");
     run(&salvage).await.expect_err("the file exists");
     let restored = restored(&file).await;
