@@ -1,4 +1,4 @@
-//! A lease that is renewed for as long as a command runs.
+//! A lease that is renewed for as long as a command runs, and the watch on the key that it holds.
 
 use std::io;
 use std::pin::pin;
@@ -7,12 +7,19 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
-use tenure_api::pb::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use tenure_api::pb::etcdserverpb::watch_create_request::FilterType;
+use tenure_api::pb::etcdserverpb::{
+    LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, WatchCreateRequest, WatchResponse,
+};
+use tenure_api::pb::mvccpb::KeyValue;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tonic::Code;
 
+use crate::commands::kv::client;
 use crate::commands::leases::{renew, renewal_interval};
+use crate::commands::watch::follow;
 use crate::connection::{self, Kind, RETRY_PAUSE};
 use crate::job::{Deadline, Job};
 use crate::options::Options;
@@ -42,8 +49,12 @@ struct Renewal {
 }
 
 impl Renewal {
+    fn ttl(self) -> Duration {
+        Duration::from_secs(self.ttl_s.try_into().unwrap_or(0))
+    }
+
     fn deadline(self) -> Deadline {
-        let ttl = Duration::from_secs(self.ttl_s.try_into().unwrap_or(0));
+        let ttl = self.ttl();
         Deadline {
             terminate_at: self.asked + ttl.mul_f64(TERMINATE_AFTER),
             kill_at: self.asked + ttl.mul_f64(KILL_AFTER),
@@ -63,7 +74,7 @@ pub(super) async fn signaled() -> Result<(), Failure> {
 }
 
 /// Returns the failure of a command that has given up its lease.
-pub(super) fn expiry() -> Failure {
+fn expiry() -> Failure {
     Failure::new(exit::ERROR, "session expired")
 }
 
@@ -108,21 +119,99 @@ impl Session<'_> {
     }
 
     /// Renews the lease until `job` has ended, and ends the job on SIGINT or SIGTERM. Returns the
-    /// command's exit status, or `None` if it was ended because the lease was about to expire.
-    pub(super) async fn await_job(&self, mut job: Job) -> io::Result<Option<ExitStatus>> {
+    /// command's exit status. Fails if the lease was about to expire, or the key `held` was lost.
+    pub(super) async fn await_job(
+        &self,
+        mut job: Job,
+        held: &KeyValue,
+    ) -> Result<io::Result<ExitStatus>, Failure> {
         let mut latest = self.latest.subscribe();
         let mut renewals = pin!(self.keep_alive().fuse());
         let mut signaled = pin!(signaled().fuse());
+        let mut loss = pin!(self.await_loss(held));
         loop {
             tokio::select! {
-                outcome = job.wait() => {
-                    return outcome.map(|outcome| (!outcome.is_overdue).then_some(outcome.status));
-                }
+                outcome = job.wait() => return match outcome {
+                    // A lease that was given up is not revoked: the cluster may be unreachable.
+                    Ok(outcome) if outcome.is_overdue => Err(expiry()),
+                    outcome => Ok(outcome.map(|outcome| outcome.status)),
+                },
                 _ = latest.changed() => job.set_deadline(self.deadline()),
                 _ = &mut signaled => job.terminate(),
                 // The last deadline ends the job.
                 () = &mut renewals => {}
+                () = &mut loss => break,
             }
+        }
+        // The next holder may be running already, so the job gets no time to clean up.
+        let now = Instant::now();
+        job.set_deadline(Deadline { terminate_at: now, kill_at: now });
+        if let Err(error) = job.wait().await {
+            return Ok(Err(error));
+        }
+        Err(self.end_after_loss().await)
+    }
+
+    /// Waits until the key `held` is lost, and returns the failure to report.
+    pub(super) async fn hold(&self, held: &KeyValue) -> Failure {
+        self.await_loss(held).await;
+        self.end_after_loss().await
+    }
+
+    /// Waits until the key `held` has been deleted, or may no longer be read.
+    ///
+    /// A watch reports a deletion at once. But it can be cancelled or stall, so the key is also
+    /// read whenever the watch ends, and once per TTL.
+    async fn await_loss(&self, held: &KeyValue) {
+        let ttl = self.latest.borrow().ttl();
+        let mut seen = held.mod_revision;
+        while timeout(ttl, self.watch_for_deletion(held, seen + 1)).await != Ok(true) {
+            sleep(RETRY_PAUSE).await;
+            match self.confirm(held).await {
+                Ok(Some(revision)) => seen = revision,
+                Ok(None) => return,
+                // If the cluster stays unavailable, the renewals fail too.
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns `true` once `held` is deleted, or `false` if the watch ends first.
+    async fn watch_for_deletion(&self, held: &KeyValue, start_revision: i64) -> bool {
+        let request = WatchCreateRequest {
+            key: held.key.clone(),
+            start_revision,
+            filters: vec![FilterType::Noput.into()],
+            ..WatchCreateRequest::default()
+        };
+        let mut is_deleted = false;
+        let stop_at_event = async |response: &WatchResponse| {
+            is_deleted = !response.events.is_empty();
+            if is_deleted { Err(Failure::silent(exit::ERROR)) } else { Ok(()) }
+        };
+        let _ = follow(self.options, request, None, stop_at_event).await;
+        is_deleted
+    }
+
+    /// Returns the cluster's revision if `held` still exists, and may be read.
+    async fn confirm(&self, held: &KeyValue) -> Result<Option<i64>, Failure> {
+        let request = RangeRequest { key: held.key.clone(), ..RangeRequest::default() };
+        let read = async |connection| {
+            let found = match client(self.options, connection).range(request.clone()).await {
+                Err(status) if status.code() == Code::PermissionDenied => return Ok(None),
+                found => found?.into_inner(),
+            };
+            let exists = found.kvs.iter().any(|it| it.create_revision == held.create_revision);
+            Ok(exists.then(|| found.header.unwrap_or_default().revision))
+        };
+        connection::request_hedged(self.options, read).await
+    }
+
+    /// Revokes the lease of a lost key. If the lease is gone too, its end has deleted the key.
+    async fn end_after_loss(&self) -> Failure {
+        match self.end().await {
+            Ok(()) => Failure::new(exit::ERROR, "lock lost: its key was deleted or is unreadable"),
+            Err(_) => expiry(),
         }
     }
 

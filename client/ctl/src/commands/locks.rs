@@ -1,7 +1,6 @@
 //! The commands `lock` and `elect`.
 
 use std::ffi::OsString;
-use std::future::pending;
 use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
@@ -18,7 +17,7 @@ use crate::connection::{self, Kind};
 use crate::job::{Job, Role};
 use crate::options::Options;
 use crate::output::KvPrinter;
-use crate::session::{Session, expiry};
+use crate::session::Session;
 use crate::{Failure, exit, print};
 
 /// The default TTL of a lock's lease, in seconds, as in etcdctl. A lock lasts up to this long after
@@ -79,12 +78,12 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
         let request = LockRequest { name, lease };
         let take = async |channel| LockClient::new(channel).lock(request.clone()).await;
         let key = connection::retry_while_unavailable(options, take).await?.into_inner().key;
-        let held = get(options, key).await?;
+        let (held, response) = get(options, key).await?;
         if command.is_empty() {
-            print(&printer.get(&held))?;
-            return pending().await;
+            print(&printer.get(&response))?;
+            return Err(session.hold(&held).await);
         }
-        held.kvs.into_iter().next().ok_or_else(|| Failure::new(exit::ERROR, "lock lost on init"))
+        Ok(held)
     };
     match session.during(hold).await? {
         Some(key) => run(&session, &command, &key).await,
@@ -100,11 +99,9 @@ async fn run(session: &Session<'_>, command: &[OsString], held: &KeyValue) -> Re
         ("ETCD_LOCK_REV", held.create_revision.to_string().into()),
     ];
     let ended = match Job::start(Role::Task, command, variables, Some(session.deadline())) {
-        Ok(job) => session.await_job(job).await,
+        Ok(job) => session.await_job(job, held).await?,
         Err(error) => Err(error),
     };
-    // A lease that was given up is not revoked: the cluster may be unreachable.
-    let Some(ended) = ended.transpose() else { return Err(expiry()) };
     let released = session.end().await;
     let cannot =
         |error| Failure::new(exit::ERROR, format!("cannot run {}: {error}", command[0].display()));
@@ -117,10 +114,14 @@ async fn run(session: &Session<'_>, command: &[OsString], held: &KeyValue) -> Re
     Err(Failure::new(code, format!("exit status {code}")))
 }
 
-async fn get(options: &Options, key: Bytes) -> Result<RangeResponse, Failure> {
+/// Reads the key of a lock that was just acquired. Returns it, and the whole response.
+async fn get(options: &Options, key: Bytes) -> Result<(KeyValue, RangeResponse), Failure> {
     let request = RangeRequest { key, ..RangeRequest::default() };
     let get = async |channel| client(options, channel).range(request.clone()).await;
-    Ok(connection::request(options, Kind::Read, get).await?.into_inner())
+    let response = connection::request(options, Kind::Read, get).await?.into_inner();
+    let held =
+        response.kvs.first().ok_or_else(|| Failure::new(exit::ERROR, "lock lost on init"))?;
+    Ok((held.clone(), response))
 }
 
 /// Runs `tenure elect`.
@@ -154,8 +155,9 @@ async fn campaign(
         let win = async |channel| ElectionClient::new(channel).campaign(request.clone()).await;
         let won = connection::retry_while_unavailable(options, win).await?.into_inner();
         let key = won.leader.unwrap_or_default().key;
-        print(&printer.get(&get(options, key).await?))?;
-        pending::<Result<(), Failure>>().await
+        let (held, response) = get(options, key).await?;
+        print(&printer.get(&response))?;
+        Err::<(), _>(session.hold(&held).await)
     };
     session.during(lead).await.map(drop)
 }

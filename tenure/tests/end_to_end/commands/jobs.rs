@@ -123,6 +123,42 @@ async fn a_job_ends_when_its_caller_is_killed() {
 }
 
 #[tokio::test]
+async fn a_job_is_killed_when_its_key_is_deleted() {
+    let setup = Setup::new().await;
+    let mut lock = setup.start("lock job --ttl=3000", "trap '' TERM; sh worker one; true");
+    let worker = setup.pid("one").await;
+    tenure_at(&setup.cluster.endpoints(), &["del", "--prefix", "job/"], "");
+    assert_eq!((lock.ended().await.code(), exists(worker)), (Some(1), false));
+    assert!(lock.log().contains("its key was deleted") && setup.leases().is_empty());
+}
+
+#[tokio::test]
+async fn a_holder_without_a_job_fails_when_its_key_is_deleted() {
+    let setup = Setup::new().await;
+    for (words, prefix) in [("lock job --ttl=3000", "job/"), ("elect chair me", "chair/")] {
+        let mut holder = setup.start_with(words, &[]);
+        eventually("it holds", async || holder.log().contains(prefix).then_some(())).await;
+        tenure_at(&setup.cluster.endpoints(), &["del", "--prefix", prefix], "");
+        assert_eq!(holder.ended().await.code(), Some(1), "{}", holder.log());
+    }
+}
+
+#[tokio::test]
+async fn a_deletion_is_noticed_even_if_it_is_compacted() {
+    let mut setup = Setup::new().await;
+    let mut lock = setup.start("lock job --ttl=3000", "sh worker one");
+    let worker = setup.pid("one").await;
+    lock.signal(Signal::STOP);
+    setup.cluster.members[0].kill();
+    setup.cluster.start().await;
+    tenure_at(&setup.cluster.endpoints(), &["del", "--prefix", "job/"], "");
+    let client = setup.cluster.members[0].client();
+    client.compact(client.put("later", "").await.expect("a put")).await.expect("a compaction");
+    lock.signal(Signal::CONT);
+    assert_eq!((lock.ended().await.code(), exists(worker)), (Some(1), false));
+}
+
+#[tokio::test]
 async fn a_job_ends_when_its_guard_is_killed() {
     let setup = Setup::new().await;
     let mut lock = setup.start("lock job --ttl=600", "sh worker one & echo $PPID > guard; wait");
