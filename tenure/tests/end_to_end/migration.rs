@@ -1,5 +1,6 @@
 //! `make-mirror`: copying keys from one running cluster to another.
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tenure_api::pb::etcdserverpb::WatchCreateRequest;
 
@@ -23,7 +24,7 @@ async fn await_value(client: &Client, key: &str, value: Option<&str>) {
 }
 
 #[tokio::test]
-async fn a_mirror_continues_when_members_on_both_sides_are_killed() {
+async fn a_mirror_continues_when_members_on_both_sides_stop() {
     let mut from = Cluster::with_default_timeout().await;
     let mut to = Cluster::with_flags(1, &[]).await;
     let source = from.members[2].client();
@@ -43,7 +44,8 @@ async fn a_mirror_continues_when_members_on_both_sides_are_killed() {
     from.members[0].kill();
     eventually("a put", async || source.put("a/3", "v").await.ok()).await;
     await_value(&destination, "c/3", Some("v")).await;
-    to.members[0].kill();
+    // A kill could take the response to the last write with it.
+    to.members[0].terminate().await;
     source.put("a/1", "while it is away").await.expect("a put");
     to.launch(0);
     await_value(&destination, "c/1", Some("while it is away")).await;
@@ -53,6 +55,34 @@ async fn a_mirror_continues_when_members_on_both_sides_are_killed() {
         "only the prefix is copied"
     );
     assert_eq!(mirror.log(), "");
+}
+
+#[tokio::test]
+async fn a_mirror_fails_if_a_write_may_still_be_applied() {
+    let from = Cluster::with_flags(1, &[]).await;
+    let to = Cluster::with_flags(1, &[]).await;
+    let source = from.members[0].client();
+    let destination = to.members[0].client();
+    let directory = TempDir::new().expect("a directory");
+    let (here, there) = (from.endpoints(), to.endpoints());
+    let words = ["make-mirror", "--endpoints", &here, &there];
+    let mut mirror = start(&directory, &words);
+    // The second put follows the initial copy.
+    for value in ["copied", "followed"] {
+        source.put("key", value).await.expect("a put");
+        await_value(&destination, "key", Some(value)).await;
+    }
+    to.members[0].process().signal(Signal::STOP);
+    source.put("key", "delayed").await.expect("a put");
+    assert_eq!(mirror.ended().await.code(), Some(1));
+    let log = mirror.log();
+    assert!(log.contains("may still be applied"), "{log}");
+
+    to.members[0].process().signal(Signal::CONT);
+    source.put("missed", "v").await.expect("a put");
+    let resume = log.split([' ', '.']).find(|word| word.starts_with("--rev=")).expect("a flag");
+    let _mirror = start(&directory, &[&words[..], &[resume]].concat());
+    await_value(&destination, "missed", Some("v")).await;
 }
 
 #[tokio::test]

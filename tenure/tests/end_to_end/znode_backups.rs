@@ -378,8 +378,23 @@ async fn commands_for_keys_mention_the_znodes() {
     eventually("a warning", async || mirror.log().contains("not mirrored").then_some(())).await;
     mirror.kill();
 
+    setup.cluster.members[0].client().put("key", "v").await.expect("a put");
+    let copy = Cluster::with_flags(1, &[]).await;
+    let copied = async || copy.members[0].client().get("key").await.expect("a read");
+    let mirror_all = |flags: &[&str]| {
+        let mut mirror = tenure();
+        mirror.args(["make-mirror", &endpoints, &copy.endpoints()]).args(flags);
+        Process::start(mirror, setup.backup.path("mirror.log").as_ref())
+    };
+    let mut refused = mirror_all(&[]);
+    assert!(!refused.ended().await.success() && refused.log().contains("--skip-znodes"));
+    assert_eq!(copied().await, None);
+    let mirror = mirror_all(&["--skip-znodes"]);
+    eventually("a copy", copied).await;
+    mirror.kill();
+
     setup.cluster.members[0].terminate().await;
     let data_dir = setup.cluster.members[0].data_dir.to_str().expect("text");
     let output = run(&["salvage", data_dir, "--output", &setup.backup.path("salvaged.db")]).await;
-    assert!(output.expect("a snapshot").contains("0 keys and 2 znodes"));
+    assert!(output.expect("a snapshot").contains("1 keys and 2 znodes"));
 }

@@ -56,6 +56,9 @@ pub struct MirrorArguments {
     /// Remove --prefix at the destination
     #[arg(long)]
     no_dest_prefix: bool,
+    /// Copy all keys even if the source also has znodes, which are left out
+    #[arg(long)]
+    skip_znodes: bool,
     #[command(flatten)]
     at: DestinationOptions,
 }
@@ -114,11 +117,8 @@ pub(crate) async fn make_mirror(
         max_txn_ops: arguments.max_txn_ops as usize,
         copied: &copied,
     };
-    // If the source is unavailable, the copy reports that.
-    if connection::request(options, Kind::Read, has_znodes).await.unwrap_or(false) {
-        stderr::print_line(
-            "Warning: the source has znodes, which are not mirrored. A snapshot has them.",
-        );
+    if !arguments.skip_znodes {
+        check_znodes(options, &mirror.prefixes.source).await?;
     }
     let copy = async {
         let start = if arguments.rev > 1 {
@@ -131,6 +131,28 @@ pub(crate) async fn make_mirror(
     tokio::select! {
         failure = copy => failure,
         failure = report(&copied) => failure,
+    }
+}
+
+/// Fails if a mirror of the whole source could leave out znodes. A `prefix` asks for keys only.
+async fn check_znodes(source: &Options, prefix: &[u8]) -> Result<(), Failure> {
+    match (connection::request(source, Kind::Read, has_znodes).await, prefix.is_empty()) {
+        (Ok(true), true) => Err(Failure::new(
+            exit::ERROR,
+            "data would be lost: the source has znodes, which are not mirrored; a snapshot has \
+             them (accept that with --skip-znodes)",
+        )),
+        (Err(failure), true) => Err(failure.followed_by(
+            "The source may have znodes, which are not mirrored (accept that with --skip-znodes).",
+        )),
+        (Ok(true), false) => {
+            stderr::print_line(
+                "Warning: the source has znodes, which are not mirrored. A snapshot has them.",
+            );
+            Ok(())
+        }
+        // If the source is unavailable, the copy reports that.
+        (Ok(false), _) | (Err(_), false) => Ok(()),
     }
 }
 
@@ -170,7 +192,11 @@ impl Mirror<'_> {
         };
         let reason = follow(source, request, None, async |response| {
             for events in transactions(&response.events, self.max_txn_ops) {
-                self.write(events.iter().map(|event| self.operation(event)).collect()).await?;
+                let operations = events.iter().map(|event| self.operation(event)).collect();
+                self.write(operations).await.map_err(|failure| {
+                    let revision = events[0].kv.as_ref().map_or(0, |pair| pair.mod_revision);
+                    failure.followed_by(&format!("To continue the mirror, add --rev={revision}."))
+                })?;
             }
             Ok(())
         })
@@ -197,8 +223,8 @@ impl Mirror<'_> {
         Request::RequestPut(PutRequest { key, value: pair.value, ..PutRequest::default() })
     }
 
-    /// Executes `operations` at the destination in one transaction. The transaction is idempotent,
-    /// so it is retried if its response is lost.
+    /// Executes `operations` at the destination in one transaction. Fails if its outcome is
+    /// unknown: if it were repeated, the first attempt could later overwrite a newer value.
     async fn write(&mut self, operations: Vec<Request>) -> Result<(), Failure> {
         let count = operations.len() as u64;
         let success = operations
@@ -207,7 +233,7 @@ impl Mirror<'_> {
             .collect();
         let txn = TxnRequest { success, ..TxnRequest::default() };
         let write = async |connection| client(self.destination, connection).txn(txn.clone()).await;
-        self.connection.request(write).await?;
+        self.connection.write_once(write).await?;
         self.copied.set(self.copied.get() + count);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A connection for many requests, each of which is retried until it gets a response.
+//! A connection for many requests, each of which is retried for as long as that is safe.
 
 use tenure_connection::{Failover, retry};
 use tonic::{Code, Status};
@@ -41,6 +41,31 @@ impl RetryingConnection<'_> {
             match with_deadline(self.options.command_timeout, call(self.connection.clone())).await {
                 Err(status) if should_reconnect(&status) => self.replace().await?,
                 response => return Ok(response),
+            }
+        }
+    }
+
+    /// Sends a write that is executed at most once: it is retried only if it certainly had no
+    /// effect. An attempt with an unknown outcome could be executed after the writes that follow.
+    pub(crate) async fn write_once<T>(
+        &mut self,
+        call: impl AsyncFn(Connection) -> Result<T, Status>,
+    ) -> Result<T, Failure> {
+        loop {
+            match with_deadline(self.options.command_timeout, call(self.connection.clone())).await {
+                Ok(response) => return Ok(response),
+                Err(status) if !should_reconnect(&status) => return Err(failure(&status)),
+                Err(status)
+                    if status.code() == Code::Unauthenticated || retry::had_no_effect(&status) =>
+                {
+                    self.replace().await?;
+                }
+                Err(status) => {
+                    return Err(failure(&status).followed_by(
+                        "The write may still be applied, so no later one is sent. Wait until all \
+                         members of that cluster are healthy.",
+                    ));
+                }
             }
         }
     }
