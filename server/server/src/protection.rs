@@ -8,7 +8,7 @@ use crate::config::Config;
 
 impl Config {
     /// Returns the znodes that an anonymous client of the etcd port could not read at this member's
-    /// ZooKeeper port.
+    /// ZooKeeper port. A member without that port cannot know what the other members demand.
     pub(crate) fn znode_protection(&self) -> ZnodeProtection {
         let options = self.zookeeper_options();
         let schemes = &options.required_schemes;
@@ -20,7 +20,9 @@ impl Config {
             self.client_tls.trusted_ca_file.is_some() && etcd_urls.all(Url::is_encrypted);
         let needs_certificate = options.needs_certificates()
             && self.listen_zookeeper_urls.iter().all(|address| address.url().is_encrypted());
-        let is_admitted = if has_certificate {
+        let is_admitted = if self.listen_zookeeper_urls.is_empty() {
+            false
+        } else if has_certificate {
             admits_anybody || admits(Scheme::X509)
         } else {
             admits_anybody && !needs_certificate
