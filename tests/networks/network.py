@@ -214,5 +214,4 @@ def _peer_tls_flags(authority, name, alternative_names):
         f"--peer-cert-file={cert}",
         f"--peer-key-file={key}",
         f"--peer-trusted-ca-file={authority.ca}",
-        "--peer-client-cert-auth",
     ]

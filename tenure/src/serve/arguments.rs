@@ -6,6 +6,7 @@
 //! that is not on the command line. Setting both the flag and its variable is an error, since one
 //! of them must be a mistake. A variable that matches no flag only causes a warning, since
 //! Kubernetes sets variables that begin with `ETCD_CLIENT_` for a service named `etcd-client`.
+//! A setting that would protect the data is never ignored: it takes effect, or is an error.
 //!
 //! [`etcd_flags`] defines how to treat the etcd flags that Tenure does not have.
 
@@ -21,6 +22,7 @@ use tenure_migrate::Layout;
 use super::config_file::{self, Settings};
 use super::etcd_flags::{self, Effect, EtcdFlag};
 use super::go;
+use super::protections::{is_protection, protects};
 
 /// The arguments of `serve` in the form that clap accepts, with the warnings to log about them.
 #[derive(Debug)]
@@ -195,8 +197,17 @@ impl Parser<'_> {
                 if variable == IGNORED_VARIABLE || is_elsewhere(variable) {
                     continue;
                 }
+                // The scripts of etcd's container images have variables like ETCD_ROOT_PASSWORD.
+                let is_unknown = matches!(self.support(&flag), FlagSupport::Unknown);
+                if is_unknown && prefix == PREFIXES[0] && protects(&flag, value) {
+                    let message = format!(
+                        "the variable {variable} matches no flag, so it would protect nothing: \
+                         correct its name, or unset it"
+                    );
+                    return Err(self.error(ErrorKind::UnknownArgument, &message));
+                }
                 // Container images set ETCD_VERSION to the version that they contain.
-                if flag == "version" || matches!(self.support(&flag), FlagSupport::Unknown) {
+                if flag == "version" || is_unknown {
                     self.warnings.push(format!("unrecognized environment variable {variable}"));
                 } else if seen.contains(&flag) {
                     let message = format!(
@@ -216,8 +227,9 @@ impl Parser<'_> {
     /// Reads all settings from a configuration file. As in etcd, flags and variables are then
     /// ignored.
     fn file(&mut self, path: &str) -> Result<(), clap::Error> {
-        if !self.values.is_empty() {
-            let ignored: Vec<String> = std::mem::take(&mut self.values).into_keys().collect();
+        let discarded = std::mem::take(&mut self.values);
+        if !discarded.is_empty() {
+            let ignored: Vec<&str> = discarded.keys().map(String::as_str).collect();
             self.warnings.push(format!(
                 "flags and variables are ignored with --config-file: {}",
                 ignored.join(", ")
@@ -236,6 +248,7 @@ impl Parser<'_> {
                 _ => self.flag(&name, &value, &format!("{name} in {path}"))?,
             }
         }
+        self.check_protections(path, &discarded, &ignored)?;
         if !ignored.is_empty() {
             self.warnings
                 .push(format!("these keys in {path} have no effect: {}", ignored.join(", ")));
@@ -244,6 +257,30 @@ impl Parser<'_> {
         // URLs are set.
         self.values.entry("advertise-client-urls".to_owned()).or_default();
         Ok(())
+    }
+
+    /// Fails if the data would lack a protection that one of the `discarded` flags and variables
+    /// asks for, or one of the `ignored` keys of the file at `path`.
+    fn check_protections(
+        &mut self,
+        path: &str,
+        discarded: &BTreeMap<String, String>,
+        ignored: &[String],
+    ) -> Result<(), clap::Error> {
+        let is_set = |name: &str| self.values.get(name).is_some_and(|it| protects(name, it));
+        let lost = discarded.iter().find(|(name, value)| protects(name, value) && !is_set(name));
+        let misspelt = ignored.iter().find(|key| key.contains('_') && is_protection(&flag_of(key)));
+        let message = match (lost, misspelt) {
+            (Some((name, _)), _) => format!(
+                "--{name} and its variable have no effect with --config-file: set it in {path}, or \
+                 remove it"
+            ),
+            (None, Some(key)) => {
+                format!("{key} in {path} has no effect: keys have hyphens, not underscores")
+            }
+            (None, None) => return Ok(()),
+        };
+        Err(self.error(ErrorKind::ArgumentConflict, &message))
     }
 
     /// Checks the recorded values against each other, and converts them to arguments for clap.
@@ -357,6 +394,7 @@ mod tests {
             Arg::new("max-learners").long("max-learners"),
             Arg::new("name").long("name"),
             Arg::new("data-dir").long("data-dir"),
+            Arg::new("root-password-file").long("root-password-file"),
             Arg::new("switch").long("switch").action(ArgAction::SetTrue),
             Arg::new("gateway").long("enable-grpc-gateway"),
         ]);
@@ -406,6 +444,30 @@ mod tests {
         let text = "conflicting environment variable is shadowed by corresponding command-line \
             flag (either unset environment variable or disable flag))";
         assert!(error.contains(text) && error.contains("ETCD_NAME"), "{error}");
+    }
+
+    #[test]
+    fn a_protection_is_never_ignored() {
+        let directory = tempfile::tempdir().unwrap();
+        let with_file = |content: &str, flags: &str, environment: &[(&str, &str)]| {
+            let path = directory.path().join("tenure.yaml");
+            std::fs::write(&path, content).unwrap();
+            rewritten(&format!("--config-file {} {flags}", path.display()), environment)
+        };
+        let variable = [("TENURE_ROOT_PASSWORD_FILE", "p")];
+        for refused in [
+            with_file("name: a", "--root-password-file p", &[]),
+            with_file("name: a", "", &variable),
+            with_file("root_password_file: p", "", &[]),
+            rewritten("", &[("TENURE_ROOT_PASSWORD", "secret")]),
+        ] {
+            let error = refused.expect_err("nobody would have to log in");
+            assert!(flag_of(&error).contains("root-password"), "{error}");
+            assert!(!error.contains("secret"), "{error}");
+        }
+        with_file("root-password-file: q", "", &variable).expect("the file protects the data");
+        with_file("name: a", "--client-cert-auth=false", &[("TENURE_DATA_DIR", "d")]).unwrap();
+        rewritten("", &[("ETCD_ROOT_PASSWORD", "secret")]).expect("it is an image's variable");
     }
 
     #[test]

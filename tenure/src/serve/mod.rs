@@ -16,6 +16,7 @@ mod local_address;
 mod log_outputs;
 mod logging;
 pub(crate) mod notify;
+mod protections;
 mod shutdown;
 mod tls;
 mod traces;
@@ -29,6 +30,7 @@ use std::process::ExitCode;
 use std::thread;
 
 use anyhow::Context;
+use tenure_migrate::MigrateError;
 use tenure_server::{Config, IdentityFault, ServeError, StartError, StopError};
 use tenure_supervisor::{SupervisorError, supervise};
 use tokio::runtime::{Builder, Runtime};
@@ -98,6 +100,11 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
                 }
                 // A restart would find no data, and might bootstrap an empty cluster.
                 Some(ServeError::Moved { .. }) => ExitCode::from(BAD_COMMAND_LINE),
+                // Each attempt would lock etcd's database, while the operator may be starting etcd.
+                Some(ServeError::Migrate(
+                    MigrateError::Unsupported { .. } | MigrateError::Damaged { .. },
+                )) => ExitCode::from(BAD_COMMAND_LINE),
+                _ if error.is::<tls::UnusedRestriction>() => ExitCode::from(BAD_COMMAND_LINE),
                 _ => ExitCode::FAILURE,
             }
         }
@@ -109,6 +116,8 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
         Ok(config) => config,
         Err(why) => return Err(ServeError::from(why).into()),
     };
+    config.check().map_err(ServeError::from)?;
+    tls::check_restrictions(&config)?;
     config.check_access()?;
     let audit = arguments.audit.start(&config.name)?;
     config.records.audit = audit.as_ref().map(|thread| thread.log.clone());

@@ -77,6 +77,8 @@ fn invalid_flags_are_named_in_the_error() {
             "--peer-cert-allowed-cn needs --peer-trusted-ca-file",
         ),
         (&["--listen-peer-urls=http://127.0.0.1:1/"], "a URL must not contain a path"),
+        (&["--client-cert-auth"], "--client-cert-auth would keep nobody out"),
+        (&["--peer-cert-allowed-cn=a"], "no URL in --listen-peer-urls uses TLS"),
         (&["--name="], "--name must not be empty"),
         (&["--log-format", "xml"], "[possible values: console, json]"),
         (

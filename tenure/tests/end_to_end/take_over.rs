@@ -91,7 +91,7 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
     fs::rename(data_dir.join(SEGMENT), &aside)
         .and_then(|()| fs::copy(other, data_dir.join(SEGMENT)))
         .expect("a copy");
-    refuses(&mut cluster, "belongs to member").await;
+    refuses(&mut cluster, 2, "belongs to member").await;
     fs::rename(aside, data_dir.join(SEGMENT)).expect("its own");
     cluster.start().await;
     let client = cluster.members[0].client();
@@ -111,10 +111,10 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
     // when Tenure's identity file is lost.
     cluster.members[0].kill();
     fs::copy(&backup, data_dir.join(SEGMENT)).expect("a copy");
-    refuses(&mut cluster, "cannot be used again").await;
+    refuses(&mut cluster, 1, "cannot be used again").await;
     fs::remove_file(data_dir.join(SEGMENT)).expect("the copy");
     fs::rename(data_dir.join("member/identity"), data_dir.join("identity")).expect("the identity");
-    refuses(&mut cluster, "identity is missing").await;
+    refuses(&mut cluster, 1, "identity is missing").await;
     fs::rename(data_dir.join("identity"), data_dir.join("member/identity")).expect("the identity");
     cluster.start().await;
     migrate("cleanup", &data_dir, &[]).expect("they are removed");
@@ -122,12 +122,14 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
     cluster.assert_equal().await;
 }
 
-async fn refuses(cluster: &mut Cluster, expected: &str) {
+/// Checks that the first member exits with `code`, and logs `expected`. systemd does not repeat a
+/// start that ends with 2.
+async fn refuses(cluster: &mut Cluster, code: i32, expected: &str) {
     let before = cluster.members[0].log().len();
     cluster.launch(0);
     let status = cluster.members[0].ended().await;
     let said = &cluster.members[0].log()[before..];
-    assert!(status.code() == Some(1) && said.contains(expected), "{expected}: {said}");
+    assert!(status.code() == Some(code) && said.contains(expected), "{expected}: {said}");
 }
 
 #[tokio::test]
@@ -167,13 +169,13 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
             migrate("check", &data_dir, &[]).expect_err(expected).contains(expected),
             "{expected}"
         );
-        refuses(&mut cluster, expected).await;
+        refuses(&mut cluster, 2, expected).await;
         assert!(contents(&data_dir) == before, "{expected}: the files have changed");
         fs::write(&path, original).expect("a file");
     }
     let database = File::open(data_dir.join(DATABASE)).expect("a file");
     flock(&database, FlockOperation::LockExclusive).expect("a lock");
-    refuses(&mut cluster, "an etcd is running").await;
+    refuses(&mut cluster, 1, "an etcd is running").await;
     drop(database);
 
     // A torn write at the end of the WAL was never acknowledged, so the member starts.
@@ -199,7 +201,7 @@ async fn data_is_left_out_only_with_the_flag_that_names_it() {
     for (given, missing) in flags.into_iter().zip(flags.into_iter().rev()) {
         let error = migrate("check", &data_dir, &[Path::new(given)]).expect_err(missing);
         assert!(error.contains(missing) && !error.contains(given), "{error}");
-        refuses(&mut cluster, missing).await;
+        refuses(&mut cluster, 2, missing).await;
     }
     assert!(contents(&data_dir) == before, "the files have changed");
 
@@ -218,13 +220,13 @@ async fn a_directory_that_etcd_backup_restore_would_delete_is_not_used() {
     let before = contents(&data_dir);
     let error = migrate("check", &data_dir, &[]).expect_err("the tool manages it");
     assert!(error.contains("etcd-backup-restore"), "{error}");
-    refuses(&mut cluster, "etcd-backup-restore").await;
+    refuses(&mut cluster, 2, "etcd-backup-restore").await;
     assert!(contents(&data_dir) == before, "the files have changed");
 
     // A new member would lose its data too.
     let aside = data_dir.with_extension("aside");
     fs::rename(&data_dir, &aside).expect("its data");
-    refuses(&mut cluster, "etcd-backup-restore").await;
+    refuses(&mut cluster, 2, "etcd-backup-restore").await;
     assert!(!data_dir.join("member").exists());
     fs::rename(aside, &data_dir).and_then(|()| fs::remove_file(marker)).expect("both exist");
     cluster.start().await;
@@ -278,7 +280,7 @@ async fn a_separate_wal_dir_is_required_at_every_start() {
         assert_eq!(client.get("k").await.expect("a get").is_none(), is_first);
         client.put("k", "v").await.expect("a put");
         cluster.members[0].kill();
-        refuses(&mut cluster, "--wal-dir").await;
+        refuses(&mut cluster, 1, "--wal-dir").await;
     }
 }
 
@@ -311,7 +313,7 @@ async fn a_log_of_another_data_directory_or_an_old_copy_is_refused() {
     cluster.healthy().await;
     cluster.members[0].client().put("k", "later").await.expect("a put");
     cluster.members[0].kill();
-    refuses(&mut cluster, "is an old copy").await;
+    refuses(&mut cluster, 1, "is an old copy").await;
 
     let restore = |wal_dirs: &[&Path]| {
         fs::remove_dir_all(&data_dir).ok();
