@@ -186,12 +186,15 @@ mod tests {
     }
 
     #[test]
-    fn an_intact_header_with_a_later_version_is_a_newer_format() {
-        let mut object = keys("a").seal("name", [7; _], b"").to_vec();
-        object[MAGIC.len()] = VERSION + 1;
-        let (fields, crc) = object[..HEADER_BYTES].split_last_chunk_mut().expect("a header");
-        *crc = crc32c::crc32c(fields).to_le_bytes();
-        assert!(matches!(keys("a").open("name", object.into()), Err(ObjectError::NewerFormat)));
+    fn an_intact_header_with_another_version_or_magic_is_an_unknown_format() {
+        for (at, byte) in [(MAGIC.len(), VERSION + 1), (MAGIC.len(), VERSION - 1), (0, !MAGIC[0])] {
+            let mut object = keys("a").seal("name", [7; _], b"").to_vec();
+            object[at] = byte;
+            let (fields, crc) = object[..HEADER_BYTES].split_last_chunk_mut().expect("a header");
+            *crc = crc32c::crc32c(fields).to_le_bytes();
+            let result = keys("a").open("name", object.into());
+            assert!(matches!(result, Err(ObjectError::NewerFormat)), "byte {at} is {byte}");
+        }
     }
 
     #[test]
