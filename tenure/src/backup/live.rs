@@ -50,8 +50,8 @@ impl LiveRestore {
     /// Restores the keys and znodes of `state` that have `prefix`. Fails if there are none.
     pub(super) async fn run(&self, state: &Snapshot, prefix: &[u8]) -> Result<(), String> {
         let tree = state.tree();
-        let mut pairs = pairs(state, prefix).peekable();
-        let keys = self.includes(Namespace::Keys, pairs.peek().is_some());
+        let pairs = || -> Box<dyn Iterator<Item = _>> { Box::new(pairs(state, prefix)) };
+        let keys = self.includes(Namespace::Keys, pairs().next().is_some());
         let znodes = self.includes(Namespace::Znodes, znode_plan::has_prefix(tree, prefix));
         if !keys && !znodes {
             return Err(self.nothing_found(prefix));
@@ -63,7 +63,7 @@ impl LiveRestore {
             ));
         }
         if !znodes {
-            return self.how.run(&self.connection, prefix, &mut pairs).await;
+            return self.how.run(&self.connection, prefix, &pairs).await;
         }
         let unchanged = |error: anyhow::Error| format!("{error:#}. Nothing was changed");
         let text = str::from_utf8(prefix).context("a prefix of znodes must be UTF-8");
@@ -76,7 +76,7 @@ impl LiveRestore {
             // address or login at either port fails before anything is written.
             if keys {
                 print("# keys\n")?;
-                let run = self.how.run(&self.connection, prefix, &mut pairs);
+                let run = self.how.run(&self.connection, prefix, &pairs);
                 let result = client.keep_alive(run).await;
                 let result = result.unwrap_or_else(|error| Err(format!("--zookeeper: {error}")));
                 result.map_err(|why| {

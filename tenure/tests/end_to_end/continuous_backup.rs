@@ -321,6 +321,28 @@ async fn keys_are_restored_in_transactions_within_the_clusters_limits() {
 }
 
 #[tokio::test]
+async fn no_key_is_restored_if_the_cluster_would_refuse_one() {
+    let backup = Backup::new();
+    let mut cluster = backup.cluster(1);
+    cluster.start().await;
+    let large = "x".repeat(20_000);
+    for (key, value) in [("a/1", "small"), ("a/2", &large)] {
+        cluster.members[0].client().put(key, value).await.expect("a put");
+    }
+    backup.await_revision(3).await;
+    let target = Cluster::with_flags(1, &["--max-request-bytes=10000"]).await;
+    let endpoints = target.endpoints();
+    let restore = ["restore", "--to=3", "--prefix=a/", "--apply", "--endpoints", &endpoints];
+    let keys = async || target.members[0].client().range("a", "b").await.expect("the keys").len();
+
+    let error = backup.run(&restore).await.expect_err("a value is too large");
+    assert!(error.contains("a/2") && error.contains("--skip-refused-keys"), "{error}");
+    assert_eq!(keys().await, 0);
+    backup.run(&[&restore[..], &["--skip-refused-keys"]].concat()).await.expect("it is accepted");
+    assert_eq!(keys().await, 1);
+}
+
+#[tokio::test]
 async fn the_log_fails_if_a_change_cannot_be_written() {
     let backup = Backup::new();
     let mut cluster = backup.cluster(1);

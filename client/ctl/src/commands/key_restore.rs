@@ -7,11 +7,15 @@
 //! The exception is a value so close to the request size limit that no condition fits into the
 //! request. Its key is compared just before an unconditional put, and a concurrent write between
 //! the comparison and the put is reported afterwards.
+//!
+//! A trial comes first. It sends the same requests in a form that cannot take effect, so the
+//! cluster itself says whether it would refuse a key.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
+use prost::Message;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
@@ -36,9 +40,15 @@ use crate::{Failure, exit, print, stderr};
 const MAX_KEYS: usize = 64;
 /// The size in bytes at which a batch of writes is sent, well within the servers' default limit.
 const MAX_BYTES: usize = 512 << 10;
+/// A lease id that no server assigns, and that is as long as any other when it is encoded.
+const UNUSED_LEASE: i64 = i64::MIN;
+
+/// The backup's keys that have the prefix, in key order, or the reason why one cannot be read.
+type Pairs<'a> = Box<dyn Iterator<Item = Result<KeyValue, String>> + 'a>;
 
 /// The flags of `backup restore --prefix`, which writes restored keys into a running cluster.
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Copy, Default, Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct KeyRestore {
     /// Make the changes, instead of only showing them
     #[arg(long, requires = "prefix")]
@@ -49,6 +59,9 @@ pub struct KeyRestore {
     /// Also delete keys and znodes that did not exist at the restore point
     #[arg(long, requires = "prefix")]
     pub prune: bool,
+    /// Restore the other keys even if the cluster refuses some
+    #[arg(long, requires = "apply")]
+    pub skip_refused_keys: bool,
 }
 
 /// The action that the restore takes for a key. The variants up to `Delete` write to the cluster.
@@ -86,6 +99,8 @@ type Change = (Action, KeyValue, Option<KeyValue>);
 
 struct Writer<'a> {
     how: KeyRestore,
+    /// Whether the requests only find out if the cluster would accept the writes.
+    is_trial: bool,
     options: &'a Options,
     connection: RetryingConnection<'a>,
     /// A cache of whether each lease still exists, by lease id.
@@ -103,66 +118,75 @@ impl KeyRestore {
     /// Compares the cluster's keys under `prefix` with the backup, and prints the differences. With
     /// `--apply`, also restores the keys.
     ///
-    /// `old` yields the backup's keys that have the prefix, in key order. Fails with a message for
+    /// `old` returns the backup's keys that have the prefix, in key order. Fails with a message for
     /// the user if the backup or the cluster cannot be read, or a key cannot be restored.
-    pub async fn run(
+    pub async fn run<'a>(
         self,
         options: &Options,
         prefix: &[u8],
-        old: &mut dyn Iterator<Item = Result<KeyValue, String>>,
+        old: &dyn Fn() -> Pairs<'a>,
     ) -> Result<(), String> {
         let run = async {
-            let connection = RetryingConnection::connect(options).await?;
             let mut writer = Writer {
                 how: self,
+                is_trial: self.apply && !self.skip_refused_keys,
                 options,
-                connection,
+                connection: RetryingConnection::connect(options).await?,
                 leases: BTreeMap::new(),
                 batch: Vec::new(),
                 max_keys: MAX_KEYS,
                 batch_bytes: 0,
                 counts: BTreeMap::new(),
             };
-            let mut next_old =
-                || old.next().transpose().map_err(|why| Failure::new(exit::ERROR, why));
-            let mut next = next_old()?;
-            if next.is_none() {
+            if writer.is_trial {
+                writer.compare_all(prefix, old()).await?;
+                writer.finish_trial()?;
+            }
+            if old().next().is_none() {
                 print(b"No key had this prefix at that moment.\n")?;
             } else if self.apply {
                 print(b"Restoring the keys. If this is interrupted, run it again to finish.\n")?;
             }
-            let (key, range_end) = if prefix.is_empty() {
-                (NO_END.into(), NO_END.into())
-            } else {
-                (prefix.to_vec().into(), prefix_end(prefix))
-            };
-            let request = RangeRequest { key, range_end, limit: 256, ..RangeRequest::default() };
-            read_pages(options, request, async |page| {
-                for present in page {
-                    while let Some(missing) = next.take_if(|old| old.key < present.key) {
-                        writer.compare(None, Some(missing)).await?;
-                        next = next_old()?;
-                    }
-                    let same = next.take_if(|old| old.key == present.key);
-                    if same.is_some() {
-                        next = next_old()?;
-                    }
-                    writer.compare(Some(present), same).await?;
-                }
-                Ok(())
-            })
-            .await?;
-            while let Some(missing) = next {
-                writer.compare(None, Some(missing)).await?;
-                next = next_old()?;
-            }
-            writer.finish().await
+            writer.compare_all(prefix, old()).await?;
+            writer.finish()
         };
         run.await.map_err(|failure: Failure| failure.message.unwrap_or_default())
     }
 }
 
 impl Writer<'_> {
+    /// Merges the cluster's keys that have `prefix` with the backup's, and acts on each difference.
+    async fn compare_all(&mut self, prefix: &[u8], mut old: Pairs<'_>) -> Result<(), Failure> {
+        let mut next_old = || old.next().transpose().map_err(|why| Failure::new(exit::ERROR, why));
+        let mut next = next_old()?;
+        let (key, range_end) = if prefix.is_empty() {
+            (NO_END.into(), NO_END.into())
+        } else {
+            (prefix.to_vec().into(), prefix_end(prefix))
+        };
+        let request = RangeRequest { key, range_end, limit: 256, ..RangeRequest::default() };
+        read_pages(self.options, request, async |page| {
+            for present in page {
+                while let Some(missing) = next.take_if(|old| old.key < present.key) {
+                    self.compare(None, Some(missing)).await?;
+                    next = next_old()?;
+                }
+                let same = next.take_if(|old| old.key == present.key);
+                if same.is_some() {
+                    next = next_old()?;
+                }
+                self.compare(Some(present), same).await?;
+            }
+            Ok(())
+        })
+        .await?;
+        while let Some(missing) = next {
+            self.compare(None, Some(missing)).await?;
+            next = next_old()?;
+        }
+        self.send().await
+    }
+
     async fn compare(
         &mut self,
         present: Option<KeyValue>,
@@ -270,6 +294,9 @@ impl Writer<'_> {
         if let Err(status) = check_send_limit(options, &put) {
             return Ok(Err(status));
         }
+        if self.is_trial {
+            return self.try_out_large(put).await;
+        }
         // A retry repeats the comparison, and so recognizes the write of an earlier attempt.
         let attempt = async |connection| {
             let mut client = client(options, connection);
@@ -302,6 +329,20 @@ impl Writer<'_> {
         }
     }
 
+    /// Sends a put of the same size as `put`, whose lease does not exist. The cluster notices that
+    /// only after it has checked the size and the permission.
+    async fn try_out_large(&mut self, put: PutRequest) -> Result<Result<(), Status>, Failure> {
+        if self.is_alive(UNUSED_LEASE).await? {
+            return Ok(Err(Status::aborted(format!("lease {UNUSED_LEASE:x} prevents its trial"))));
+        }
+        let mut trial = PutRequest { lease: UNUSED_LEASE, ..put.clone() };
+        let excess = trial.encoded_len() - put.encoded_len();
+        trial.value.truncate(put.value.len().saturating_sub(excess));
+        let options = self.options;
+        let attempt = async |connection| client(options, connection).put(trial.clone()).await;
+        Ok(self.connection.respond(attempt).await?.map(drop))
+    }
+
     /// Applies `batch` in one transaction, in which each change is conditional on its key's mod
     /// revision. Returns `Ok(Err(_))` if the transaction is rejected.
     async fn write(&mut self, batch: &[Change]) -> Result<Result<(), Status>, Failure> {
@@ -326,7 +367,15 @@ impl Writer<'_> {
                 }))],
             }))
         };
+        // The permissions are checked for both branches. No key has a negative revision.
+        let never = || Compare {
+            key: batch[0].1.key.clone(),
+            target: CompareTarget::Mod.into(),
+            target_union: Some(TargetUnion::ModRevision(-1)),
+            ..Compare::default()
+        };
         let txn = TxnRequest {
+            compare: Vec::from_iter(self.is_trial.then(never)),
             success: batch.iter().map(conditional).collect(),
             ..TxnRequest::default()
         };
@@ -362,6 +411,9 @@ impl Writer<'_> {
     }
 
     fn report(&mut self, action: Action, key: &[u8]) -> Result<(), Failure> {
+        if self.is_trial {
+            return Ok(());
+        }
         *self.counts.entry(action).or_default() += 1;
         print(format!("{}: {}\n", action.text(), shell_word(key)).as_bytes())
     }
@@ -371,13 +423,24 @@ impl Writer<'_> {
         stderr::print_line(&format!("{}: {}: {reason}", Action::Fail.text(), shell_word(key)));
     }
 
-    async fn finish(mut self) -> Result<(), Failure> {
-        self.send().await?;
+    fn finish_trial(&mut self) -> Result<(), Failure> {
+        self.is_trial = false;
+        self.leases.clear();
+        let Some(count) = self.counts.get(&Action::Fail) else { return Ok(()) };
+        let message = format!(
+            "the cluster would refuse {count} of the keys, so none was changed. To restore the \
+             others, add --skip-refused-keys"
+        );
+        Err(Failure::new(exit::ERROR, message))
+    }
+
+    fn finish(self) -> Result<(), Failure> {
         let mut text = String::new();
         for (action, count) in &self.counts {
             let _ = writeln!(text, "{count} in all: {}", action.text());
         }
-        if let Some(count) = self.counts.get(&Action::Fail) {
+        let failed = self.counts.get(&Action::Fail);
+        if let Some(count) = failed.filter(|_| !self.how.skip_refused_keys) {
             print(text.as_bytes())?;
             return Err(Failure::new(
                 exit::ERROR,
@@ -385,6 +448,7 @@ impl Writer<'_> {
             ));
         }
         text += match (self.counts.keys().any(|&action| action <= Action::Delete), self.how.apply) {
+            _ if failed.is_some() => "The keys were restored, except for those that failed.\n",
             (false, _) => "There is nothing to change.\n",
             (true, false) => "This was a dry run. Add --apply to make these changes.\n",
             (true, true) => "The keys were restored.\n",
@@ -404,7 +468,7 @@ fn put_request(old: &KeyValue) -> PutRequest {
 
 /// Rejects a request that exceeds the client's own size limit. Sending it would break the
 /// connection, and the request would be retried forever.
-fn check_send_limit(options: &Options, request: &impl prost::Message) -> Result<(), Status> {
+fn check_send_limit(options: &Options, request: &impl Message) -> Result<(), Status> {
     check_size(options, request)
         .map_err(|failure| Status::resource_exhausted(failure.message.unwrap_or_default()))
 }
@@ -468,8 +532,8 @@ mod tests {
 
         let options = Options { endpoints, ..Options::from_defaults() };
         let old = KeyValue { key: "lock".into(), lease: 7, ..KeyValue::default() };
-        let how = KeyRestore { apply: true, only_missing: false, prune: false };
-        how.run(&options, b"lock", &mut [Ok(old)].into_iter()).await?;
+        let how = KeyRestore { apply: true, ..KeyRestore::default() };
+        how.run(&options, b"lock", &|| Box::new([Ok(old.clone())].into_iter())).await?;
         Ok(has_written.load(Ordering::Relaxed))
     }
 

@@ -121,7 +121,7 @@ async fn begin(options: &Options, arguments: &SaveArguments) -> Result<Transfer,
     })
 }
 
-/// Returns a linearizable read that needs no value. Whoever may save a snapshot may read any key.
+/// Returns a linearizable read that needs no value. Snapshots need the right to read all keys.
 fn probe() -> RangeRequest {
     RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() }
 }
