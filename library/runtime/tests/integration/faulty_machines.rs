@@ -138,8 +138,11 @@ async fn a_member_that_diverges_stops_and_the_others_continue() {
 #[tokio::test]
 async fn another_state_machine_is_refused_as_a_peer_and_on_the_disk() {
     let cluster = Cluster::new(3);
-    let members =
-        [cluster.start(0, with(Bug::None)).await, cluster.start(1, with(Bug::None)).await];
+    let start = async |number| {
+        let options = cluster.options(number).bootstrap_with_majority(true);
+        Member::start(options, with(Bug::None)).await.unwrap()
+    };
+    let members = [start(0).await, start(1).await];
     assert_stops(&cluster.start(2, Counter::default()).await, &["state machine", "Sum", "Counter"])
         .await;
     propose(&members[0], 1).await;
