@@ -46,6 +46,7 @@ def measure(seconds, sandbox, variant):
     if variant == PLAIN:
         return stock_load(Cluster(sandbox).start(), "put", CLIENTS, seconds)
     bucket = sandbox.path / "bucket"
+    bucket.mkdir()
     key = sandbox.write("key", base64.b64encode(os.urandom(32)).decode())
     flags = [f"--backup-url=file://{bucket}", f"--backup-key-file={key}"]
     cluster = Cluster(sandbox, 3, *flags).start()

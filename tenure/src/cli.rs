@@ -85,7 +85,8 @@ pub(crate) enum Command {
 
 const SERVE_ENVIRONMENT: &str = "Every flag has an environment variable: TENURE_DATA_DIR or \
     ETCD_DATA_DIR for --data-dir. If a flag is repeated, the last value wins. With \
-    --config-file FILE, etcd's YAML configuration is read instead of all flags and variables.";
+    --config-file FILE, etcd's YAML configuration is read instead of all flags and variables. \
+    Those that protect the data are then an error, unless the file sets them too.";
 
 /// Parses the arguments into a command.
 ///

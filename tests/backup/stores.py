@@ -23,7 +23,9 @@ def install_minio():
 
 class Directory:
     def __init__(self, sandbox):
-        self.url = f"file://{sandbox.path}/{BUCKET}/{PREFIX}"
+        directory = sandbox.path / BUCKET / PREFIX
+        directory.mkdir(parents=True)
+        self.url = f"file://{directory}"
         self.env = {}
 
 

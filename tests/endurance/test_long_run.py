@@ -92,6 +92,7 @@ def test_resources_level_off_and_nothing_is_lost(sandbox, quick):
     kills = 4 if quick else 40
     seconds_per_kill = 15 if quick else 180
     key = sandbox.write("backup.key", secrets.token_hex(32))
+    (sandbox.path / "backup").mkdir()
     backup_flags = [f"--backup-url=file://{sandbox.path}/backup", f"--backup-key-file={key}"]
     cluster = start_cluster(sandbox, backup_flags)
     survivor = cluster.members[0].process

@@ -32,6 +32,8 @@ TIMED_PREFIXES = (
     # These count the cancelled watches without waiting for etcdctl to exit.
     "TestV3Metrics",
 )
+# These tests expect a cluster to begin although it refuses one of its three founders.
+WITH_MAJORITY = ("TestEtcdPeerCNAuth", "TestEtcdPeerMultiCNAuth", "TestEtcdPeerNameAuth")
 # The suites use fixed ports, and may leave processes behind. A user namespace needs no root.
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"]
 LOOPBACK = "ip link set lo up"
@@ -100,10 +102,11 @@ class GoTest:
         command.append(f"-test.skip={'|'.join(map(anchored, self.excluded_subtests))}")
         path = RESULTS / "logs" / package.suite / f"{label}.log"
         path.parent.mkdir(parents=True, exist_ok=True)
+        env = dict(package.env)
+        if self.name in WITH_MAJORITY:
+            env["TENURE_BOOTSTRAP_WITH_MAJORITY"] = "true"
         with open(path, "w") as log:
-            sandbox.start(
-                "go", *command, cwd=directory, env=package.env, stdout=log, stderr=log
-            ).wait()
+            sandbox.start("go", *command, cwd=directory, env=env, stdout=log, stderr=log).wait()
         # The exit status is ignored: a test that is run alone can leak a goroutine, which fails the
         # suite's final check.
         verdict = self.verdict(path.read_text(errors="replace"))

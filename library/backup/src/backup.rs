@@ -62,6 +62,10 @@ impl ContinuousBackup {
         within(LIST_TIMEOUT, activity.watch(self.bucket.stall_timeout(), request)).await
     }
 
+    pub(crate) async fn check_exists(&self) -> io::Result<()> {
+        within(self.bucket.stall_timeout(), self.bucket.check_exists()).await
+    }
+
     pub(crate) async fn put(&self, name: &str, object: Bytes) -> io::Result<()> {
         let drain_time = Duration::from_secs(object.len() as u64 / DRAIN_BYTES_PER_SECOND);
         let limit = self.bucket.stall_timeout() + drain_time.min(MAX_DRAIN_TIME);

@@ -39,12 +39,13 @@ impl ContinuousBackup {
     ///
     /// # Errors
     ///
-    /// Fails if the backup has a timeline, or cannot be listed. Restore from the backup, or give
-    /// the new cluster another location.
+    /// Fails if the backup has a timeline, or if its bucket or directory cannot be listed.
+    /// Restore from the backup, or give the new cluster another location.
     pub async fn check_bootstrap(&self, options: &Options) -> Result<(), BootstrapError> {
         if !begins_empty_cluster(options).await? {
             return Ok(());
         }
+        self.check_exists().await.map_err(BootstrapError::List)?;
         let listings = Listing::group(self.list(None).await.map_err(BootstrapError::List)?);
         let timelines: Vec<Timeline> = listings.iter().map(|it| it.directory.timeline).collect();
         if timelines.is_empty() { Ok(()) } else { Err(BootstrapError::Timelines(timelines)) }

@@ -45,7 +45,7 @@ pub enum ServeError {
     /// The member would begin an empty cluster, although its backup may have an earlier one.
     #[error(
         "{0}. If another member still has its data, start it. If all data is lost, restore it from \
-         the backup. To begin an empty cluster, give it a --backup-url that is reachable and \
+         the backup. To begin an empty cluster, give it a --backup-url that exists and is \
          unused, or set --bootstrap-despite-backup for this start"
     )]
     Backup(BootstrapError),

@@ -214,6 +214,12 @@ async fn run_once(
 }
 
 fn log_start(running: &Running, config: &Config) {
+    if config.bootstrap_with_majority || config.bootstrap_despite_backup {
+        tracing::warn!(
+            "remove --bootstrap-with-majority and --bootstrap-despite-backup once the cluster has \
+             begun: after a loss of data, they would let it begin again with none"
+        );
+    }
     let identity = running.service().identity();
     tracing::info!(
         version = VERSION,

@@ -269,14 +269,18 @@ impl Parser<'_> {
     ) -> Result<(), clap::Error> {
         let is_set = |name: &str| self.values.get(name).is_some_and(|it| protects(name, it));
         let lost = discarded.iter().find(|(name, value)| protects(name, value) && !is_set(name));
-        let misspelt = ignored.iter().find(|key| key.contains('_') && is_protection(&flag_of(key)));
+        // `config_file` has judged the keys in blocks, and those that are named like a flag.
+        let misspelt = ignored.iter().find(|key| {
+            let is_unknown = matches!(self.support(&key.to_lowercase()), FlagSupport::Unknown);
+            is_unknown && !key.contains('.') && is_protection(key)
+        });
         let message = match (lost, misspelt) {
             (Some((name, _)), _) => format!(
                 "--{name} and its variable have no effect with --config-file: set it in {path}, or \
                  remove it"
             ),
             (None, Some(key)) => {
-                format!("{key} in {path} has no effect: keys have hyphens, not underscores")
+                format!("the key {key} in {path} is unknown: correct it, or remove it")
             }
             (None, None) => return Ok(()),
         };
@@ -459,12 +463,16 @@ mod tests {
             with_file("name: a", "--root-password-file p", &[]),
             with_file("name: a", "", &variable),
             with_file("root_password_file: p", "", &[]),
+            with_file("root-password: secret", "", &[]),
             rewritten("", &[("TENURE_ROOT_PASSWORD", "secret")]),
         ] {
             let error = refused.expect_err("nobody would have to log in");
             assert!(flag_of(&error).contains("root-password"), "{error}");
             assert!(!error.contains("secret"), "{error}");
         }
+        with_file("rootPaswordFile: p", "", &[]).expect_err("it is misspelt");
+        with_file("name: a", "--initial-cluster-state=existing", &[]).expect_err("it bootstraps");
+        with_file("name: a", "--initial-cluster-state=new", &[]).expect("that is the default");
         with_file("root-password-file: q", "", &variable).expect("the file protects the data");
         with_file("name: a", "--client-cert-auth=false", &[("TENURE_DATA_DIR", "d")]).unwrap();
         rewritten("", &[("ETCD_ROOT_PASSWORD", "secret")]).expect("it is an image's variable");

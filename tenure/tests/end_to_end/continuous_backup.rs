@@ -23,6 +23,7 @@ impl Backup {
         let directory = TempDir::new().expect("a directory");
         let key = directory.path().join("key");
         let bucket = directory.path().join("bucket");
+        fs::create_dir(&bucket).expect("a directory");
         fs::write(&key, "0123456789abcdef".repeat(4)).expect("a file");
         let flags = [
             format!("--backup-url=file://{}", bucket.display()),
@@ -338,6 +339,16 @@ async fn no_key_is_restored_if_the_cluster_would_refuse_one() {
     let error = backup.run(&restore).await.expect_err("a value is too large");
     assert!(error.contains("a/2") && error.contains("--skip-refused-keys"), "{error}");
     assert_eq!(keys().await, 0);
+
+    let own = cluster.endpoints();
+    run(&["del", "--prefix", "a/", "--endpoints", &own]).await.expect("a delete");
+    run(&["quota", "set", "a/", "--keys=1", "--endpoints", &own]).await.expect("a quota");
+    for flags in [&[][..], &["--apply"]] {
+        let words = [&["restore", "--to=3", "--prefix=a/", "--endpoints", &own], flags].concat();
+        assert!(backup.run(&words).await.expect_err("two keys").contains("quota"));
+    }
+    assert!(cluster.members[0].client().range("a", "b").await.expect("the keys").is_empty());
+
     backup.run(&[&restore[..], &["--skip-refused-keys"]].concat()).await.expect("it is accepted");
     assert_eq!(keys().await, 1);
 }

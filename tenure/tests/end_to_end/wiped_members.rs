@@ -92,6 +92,12 @@ async fn no_empty_cluster_begins_beside_a_backup_unless_a_flag_allows_it() {
     assert!(log.contains("earlier cluster") && log.contains("--bootstrap-despite-backup"), "{log}");
     assert!(!cluster.members[0].data_dir.exists(), "a restore needs no cleanup");
 
+    // The file system of the backup is not mounted yet.
+    fs::rename(backup.path("bucket"), backup.path("unmounted")).expect("the backup");
+    cluster.launch(0);
+    assert!(!cluster.members[0].ended().await.success());
+    assert!(cluster.members[0].log().contains("cannot be checked"), "{}", cluster.members[0].log());
+
     let mut command = cluster.command(0);
     command.arg("--bootstrap-despite-backup");
     cluster.members[0].launch(command);

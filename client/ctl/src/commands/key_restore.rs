@@ -9,7 +9,7 @@
 //! the comparison and the put is reported afterwards.
 //!
 //! A trial comes first. It sends the same requests in a form that cannot take effect, so the
-//! cluster itself says whether it would refuse a key.
+//! cluster itself says whether it would refuse a key. Only quotas have to be predicted.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -29,6 +29,7 @@ use tenure_api::pb::mvccpb::KeyValue;
 use tenure_usage::shell_word;
 use tonic::{Code, Status};
 
+use crate::commands::key_quotas::KeyQuotas;
 use crate::commands::kv::{check_size, client};
 use crate::connection::{RetryingConnection, describe};
 use crate::operations::{NO_END, prefix_end};
@@ -60,7 +61,7 @@ pub struct KeyRestore {
     #[arg(long, requires = "prefix")]
     pub prune: bool,
     /// Restore the other keys even if the cluster refuses some
-    #[arg(long, requires = "apply")]
+    #[arg(long, requires = "prefix")]
     pub skip_refused_keys: bool,
 }
 
@@ -101,6 +102,7 @@ struct Writer<'a> {
     how: KeyRestore,
     /// Whether the requests only find out if the cluster would accept the writes.
     is_trial: bool,
+    quotas: KeyQuotas,
     options: &'a Options,
     connection: RetryingConnection<'a>,
     /// A cache of whether each lease still exists, by lease id.
@@ -129,7 +131,8 @@ impl KeyRestore {
         let run = async {
             let mut writer = Writer {
                 how: self,
-                is_trial: self.apply && !self.skip_refused_keys,
+                is_trial: !self.skip_refused_keys,
+                quotas: KeyQuotas::default(),
                 options,
                 connection: RetryingConnection::connect(options).await?,
                 leases: BTreeMap::new(),
@@ -139,6 +142,7 @@ impl KeyRestore {
                 counts: BTreeMap::new(),
             };
             if writer.is_trial {
+                writer.quotas = KeyQuotas::read(&mut writer.connection).await?;
                 writer.compare_all(prefix, old()).await?;
                 writer.finish_trial()?;
             }
@@ -208,7 +212,7 @@ impl Writer<'_> {
             ..KeyValue::default()
         };
         let present = present.unwrap_or_else(missing);
-        if !self.how.apply || action > Action::Delete {
+        if !self.how.apply && !self.is_trial || action > Action::Delete {
             return self.report(action, &present.key);
         }
         let bytes = 3 * present.key.len() + old.as_ref().map_or(0, |old| old.value.len());
@@ -295,7 +299,8 @@ impl Writer<'_> {
             return Ok(Err(status));
         }
         if self.is_trial {
-            return self.try_out_large(put).await;
+            let result = self.try_out_large(put).await?;
+            return Ok(result.and_then(|()| self.quotas.admit(&[[existing(present), Some(old)]])));
         }
         // A retry repeats the comparison, and so recognizes the write of an earlier attempt.
         let attempt = async |connection| {
@@ -340,7 +345,10 @@ impl Writer<'_> {
         trial.value.truncate(put.value.len().saturating_sub(excess));
         let options = self.options;
         let attempt = async |connection| client(options, connection).put(trial.clone()).await;
-        Ok(self.connection.respond(attempt).await?.map(drop))
+        Ok(match self.connection.respond(attempt).await? {
+            Err(status) if status.message() != ApiError::LeaseNotFound.message() => Err(status),
+            _ => Ok(()),
+        })
     }
 
     /// Applies `batch` in one transaction, in which each change is conditional on its key's mod
@@ -391,6 +399,10 @@ impl Writer<'_> {
             Ok(responses) => responses,
             Err(status) => return Ok(Err(status)),
         };
+        if self.is_trial {
+            let changes = batch.iter().map(|(_, present, old)| [existing(present), old.as_ref()]);
+            return Ok(self.quotas.admit(&changes.collect::<Vec<_>>()));
+        }
         for ((action, present, old), response) in batch.iter().zip(responses.into_inner().responses)
         {
             let Some(Response::ResponseTxn(response)) = response.response else { continue };
@@ -455,6 +467,11 @@ impl Writer<'_> {
         };
         print(text.as_bytes())
     }
+}
+
+/// Returns the current state of a key, unless it stands for a missing key.
+fn existing(present: &KeyValue) -> Option<&KeyValue> {
+    (present.mod_revision != 0).then_some(present)
 }
 
 fn put_request(old: &KeyValue) -> PutRequest {

@@ -110,8 +110,10 @@ async fn run(session: &Session<'_>, command: &[OsString], held: &KeyValue) -> Re
         return released;
     }
     // There is no exit code if a signal has killed the command.
-    let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::ERROR);
-    Err(Failure::new(code, format!("exit status {code}")))
+    Err(match status.code().and_then(|code| u8::try_from(code).ok()) {
+        Some(code) => Failure::new(code, format!("exit status {code}")),
+        None => Failure::new(exit::ERROR, status.to_string()),
+    })
 }
 
 /// Reads the key of a lock that was just acquired. Returns it, and the whole response.

@@ -3,6 +3,7 @@
 pub(crate) mod admin;
 pub(crate) mod check;
 pub(crate) mod cluster;
+mod key_quotas;
 pub(crate) mod key_restore;
 pub(crate) mod kv;
 pub(crate) mod leases;

@@ -113,7 +113,8 @@ async fn begin(options: &Options, arguments: &SaveArguments) -> Result<Transfer,
         if is_unconfirmed.get() {
             failure.followed_by(
                 "No quorum has confirmed the member's state, so a snapshot may lack acknowledged \
-                 writes (accept that with --allow-stale).",
+                 writes (accept that with --allow-stale). If the member has had no quorum since its \
+                 start, stop it, and run `tenure salvage` on its data directory.",
             )
         } else {
             failure

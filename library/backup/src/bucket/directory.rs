@@ -78,6 +78,10 @@ impl Bucket for Directory {
         })
     }
 
+    fn check_exists(&self) -> Pending<'_, ()> {
+        self.run("", |root| fs::read_dir(root).map(drop))
+    }
+
     fn get<'a>(&'a self, name: &'a str, activity: &'a Activity) -> Pending<'a, Bytes> {
         let activity = activity.clone();
         self.run(name, move |path| {

@@ -52,6 +52,12 @@ pub trait Bucket: Debug + Send + Sync + 'static {
     /// Deletes an object, if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
 
+    /// Fails if the store may be missing although [`list`](Self::list) succeeds, as with a file
+    /// system that is not mounted. By default it succeeds.
+    fn check_exists(&self) -> Pending<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// The time without progress after which a request is dropped. The default is a minute, as in
     /// the AWS CLI. A large upload gets up to four minutes more, for the buffers on its way.
     fn stall_timeout(&self) -> Duration {
