@@ -285,6 +285,10 @@ async fn a_value_at_the_size_limit_is_put_back_and_a_refused_key_is_named() {
     let words = ["restore", "--to=4", "--prefix=a/", "--apply", "--endpoints", &endpoints];
     let error = backup.run(&words).await.expect_err("one value is too large");
     assert!(error.contains("failed: a/2: ") && error.contains("request is too large"), "{error}");
+    assert!(error.contains("refuse 1 of") && error.contains("--skip-refused-keys"), "{error}");
+    assert!(target.members[0].client().range("a", "b").await.expect("the keys").is_empty());
+
+    backup.run(&[&words[..], &["--skip-refused-keys"]].concat()).await.expect("it is accepted");
     let pairs = target.members[0].client().range("a", "b").await.expect("the keys");
     assert_eq!(pairs.iter().map(|pair| pair.value.len()).collect::<Vec<_>>(), [4088, 1]);
 }
@@ -322,35 +326,26 @@ async fn keys_are_restored_in_transactions_within_the_clusters_limits() {
 }
 
 #[tokio::test]
-async fn no_key_is_restored_if_the_cluster_would_refuse_one() {
+async fn no_key_is_restored_if_not_all_fit_into_their_quota() {
     let backup = Backup::new();
     let mut cluster = backup.cluster(1);
     cluster.start().await;
-    let large = "x".repeat(20_000);
-    for (key, value) in [("a/1", "small"), ("a/2", &large)] {
-        cluster.members[0].client().put(key, value).await.expect("a put");
+    let client = cluster.members[0].client();
+    for key in ["a/1", "a/2"] {
+        client.put(key, "value").await.expect("a put");
     }
     backup.await_revision(3).await;
-    let target = Cluster::with_flags(1, &["--max-request-bytes=10000"]).await;
-    let endpoints = target.endpoints();
-    let restore = ["restore", "--to=3", "--prefix=a/", "--apply", "--endpoints", &endpoints];
-    let keys = async || target.members[0].client().range("a", "b").await.expect("the keys").len();
-
-    let error = backup.run(&restore).await.expect_err("a value is too large");
-    assert!(error.contains("a/2") && error.contains("--skip-refused-keys"), "{error}");
-    assert_eq!(keys().await, 0);
-
-    let own = cluster.endpoints();
-    run(&["del", "--prefix", "a/", "--endpoints", &own]).await.expect("a delete");
-    run(&["quota", "set", "a/", "--keys=1", "--endpoints", &own]).await.expect("a quota");
-    for flags in [&[][..], &["--apply"]] {
-        let words = [&["restore", "--to=3", "--prefix=a/", "--endpoints", &own], flags].concat();
-        assert!(backup.run(&words).await.expect_err("two keys").contains("quota"));
+    let endpoints = cluster.endpoints();
+    run(&["del", "--prefix", "a/", "--endpoints", &endpoints]).await.expect("a delete");
+    let restore = ["restore", "--to=3", "--prefix=a/", "--endpoints", &endpoints];
+    for (limit, restored) in [("--keys=1", 0), ("--keys=2", 2)] {
+        run(&["quota", "set", "a/", limit, "--endpoints", &endpoints]).await.expect("a quota");
+        for flags in [&[][..], &["--apply"]] {
+            let result = backup.run(&[&restore[..], flags].concat()).await;
+            assert_eq!(result.is_err_and(|error| error.contains("quota")), restored == 0);
+        }
+        assert_eq!(client.range("a", "b").await.expect("the keys").len(), restored);
     }
-    assert!(cluster.members[0].client().range("a", "b").await.expect("the keys").is_empty());
-
-    backup.run(&[&restore[..], &["--skip-refused-keys"]].concat()).await.expect("it is accepted");
-    assert_eq!(keys().await, 1);
 }
 
 #[tokio::test]
