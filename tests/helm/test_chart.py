@@ -95,9 +95,9 @@ def test_an_upgrade_renders_like_an_installation_without_hooks():
         ("tls: { serverSecret: server }", True),
         ("rootPasswordSecret: root", True),
         ("allowAnonymous: true", True),
-        ("{ rootPasswordSecret: root, zookeeper: { enabled: true } }", False),
-        ("{ rootPasswordSecret: root, zookeeper: { enabled: true, allowAnonymous: true } }", True),
-        ("{ tls: { serverSecret: server }, zookeeper: { enabled: true } }", True),
+        ("rootPasswordSecret: root, zookeeper: { enabled: true }", False),
+        ("rootPasswordSecret: root, zookeeper: { enabled: true, allowAnonymous: true }", True),
+        ("tls: { serverSecret: server }, zookeeper: { enabled: true }", True),
     ],
 )
 def test_an_installation_needs_a_login(values, is_accepted):
