@@ -40,7 +40,7 @@ def main(tenure, *flags):
     def start(name, *own_flags):
         # As in etcd, the last occurrence of a flag counts.
         command = [tenure, *flags, f"--name={name}", f"--data-dir={directory / name}"]
-        command.append(f"--initial-cluster={cluster}")
+        command += [f"--initial-cluster={cluster}", "--bootstrap-with-majority"]
         command.append(f"--listen-peer-urls={peer_urls[name]}")
         command.append(f"--initial-advertise-peer-urls={peer_urls[name]}")
         return subprocess.Popen([*command, *own_flags])
