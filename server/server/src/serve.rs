@@ -146,14 +146,7 @@ async fn run_once(
     let mut recovered = config.host.off_thread(recovery).await?;
     // The guards against etcd must exist before the member votes or acknowledges anything.
     layout.as_ref().map_or(Ok(()), Layout::keep_etcd_out)?;
-    let migration = Migration::attach(
-        &mut recovered,
-        &options,
-        Settings {
-            auth_token_ttl: config.auth_token_ttl,
-            skips_v2_keys: config.accepted_losses.contains(&Loss::V2Keys),
-        },
-    );
+    let migration = Migration::attach(&mut recovered, &options, migration_settings(config));
     let with_data = client_listeners.iter().filter(|(scope, _)| *scope != Scope::Probes);
     listeners::warn_of_plain_text(
         with_data
@@ -211,6 +204,13 @@ async fn run_once(
     let end = supervise(&mut running, &migration, interrupt, first_panic(&mut clients)).await;
     let (Ok(cause) | Err(cause)) = end.map(Cause::Fault);
     stop(running, cause, clients, config.backup.as_ref(), &directories, on_phase).await
+}
+
+fn migration_settings(config: &Config) -> Settings {
+    Settings {
+        auth_token_ttl: config.auth_token_ttl,
+        skips_v2_keys: config.accepted_losses.contains(&Loss::V2Keys),
+    }
 }
 
 fn log_start(running: &Running, config: &Config) {

@@ -97,6 +97,20 @@ async fn responses_have_the_expected_json() {
 }
 
 #[tokio::test]
+async fn a_retry_in_a_session_is_executed_once_with_or_without_the_prefix_of_metadata() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let port = cluster.members[0].client_port;
+    post(port, "/v3/lease/grant", &json!({ "TTL": "60", "ID": 7 })).await;
+    let put = json!({ "key": "aw==" }).to_string();
+    for prefix in ["", "", "Grpc-Metadata-"] {
+        let headers = format!("{prefix}Tenure-Session: 7\r\n{prefix}Tenure-Serial: 1\r\n");
+        assert_eq!(send(port, "POST", "/v3/kv/put", &headers, &put).await.0, 200);
+    }
+    let (_, read) = post(port, "/v3/kv/range", &json!({ "key": "aw==" })).await;
+    assert_eq!(read["kvs"][0]["version"], json!("1"));
+}
+
+#[tokio::test]
 async fn large_values_round_trip_and_oversized_requests_are_refused() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;

@@ -17,6 +17,7 @@ use axum::http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header,
 };
 use prost_reflect::MethodDescriptor;
+use tenure_api::session::{SERIAL, SESSION};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -72,14 +73,14 @@ where
 }
 
 /// Builds the call's metadata from the HTTP headers: `Authorization`, `Grpc-Timeout`,
-/// `Traceparent`, and every `Grpc-Metadata-*` header without that prefix.
+/// `Traceparent`, those of a session, and every `Grpc-Metadata-*` header without that prefix.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     const PREFIX: &str = "grpc-metadata-";
     let mut metadata = HeaderMap::new();
     metadata.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     for (name, value) in headers {
         let name = match name.as_str() {
-            "authorization" | "grpc-timeout" | "traceparent" => name.clone(),
+            "authorization" | "grpc-timeout" | "traceparent" | SESSION | SERIAL => name.clone(),
             name => {
                 match name.strip_prefix(PREFIX).and_then(|name| name.parse::<HeaderName>().ok()) {
                     Some(name) => name,
