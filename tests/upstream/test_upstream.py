@@ -97,7 +97,9 @@ class GoTest:
             directory = directory.with_name(label)
             directory.mkdir()
         command = [*ISOLATED, "sh", "-c", f'{network} && "$@"', "sh"]
-        command += [*package.command, "-test.v", "-test.timeout=6m"]
+        # At a follower, each of the test's ten clusters first waits for its third founder.
+        minutes = 10 if package.suite == "follower" else 6
+        command += [*package.command, "-test.v", f"-test.timeout={minutes}m"]
         command.append(f"-test.run={anchored(self.name)}")
         command.append(f"-test.skip={'|'.join(map(anchored, self.excluded_subtests))}")
         path = RESULTS / "logs" / package.suite / f"{label}.log"
