@@ -106,7 +106,7 @@ class GoTest:
         path.parent.mkdir(parents=True, exist_ok=True)
         env = dict(package.env)
         if self.name in WITH_MAJORITY:
-            env["TENURE_BOOTSTRAP_WITH_MAJORITY"] = "true"
+            env["ETCD_BOOTSTRAP_WITH_MAJORITY"] = "true"
         with open(path, "w") as log:
             sandbox.start("go", *command, cwd=directory, env=env, stdout=log, stderr=log).wait()
         # The exit status is ignored: a test that is run alone can leak a goroutine, which fails the
