@@ -265,7 +265,7 @@ impl<'a> Walk<'a, '_> {
             match distance {
                 Ok(0) => {}
                 Ok(distance) => {
-                    self.add(Action::Advance, &path, Stat::default()).distance = distance
+                    self.add(Action::Advance, &path, Stat::default()).distance = distance;
                 }
                 Err(code) => self.add(Action::Advance, &path, Stat::default()).refuse(code),
             }

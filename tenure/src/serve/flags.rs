@@ -355,10 +355,7 @@ impl ServeArguments {
             )?,
             name: self.name.clone(),
             wal_dir: (!self.wal_dir.is_empty()).then(|| self.wal_dir.clone().into()),
-            data_dir: match self.data_dir.as_deref() {
-                None | Some("") => format!("{}.etcd", self.name).into(),
-                Some(directory) => directory.into(),
-            },
+            data_dir: self.data_dir_or_default(),
             listen_client_urls: or_url(client_urls(&self.listen_client_urls), DEFAULT_CLIENT_URL),
             listen_client_http_urls: client_urls(&self.listen_client_http_urls),
             listen_metrics_urls: client_urls(&self.listen_metrics_urls),
@@ -443,6 +440,13 @@ impl ServeArguments {
             steps_down_at_stall: true,
             backup: self.backup.config().map_err(ConfigError::Backup)?,
         })
+    }
+
+    fn data_dir_or_default(&self) -> std::path::PathBuf {
+        match self.data_dir.as_deref() {
+            None | Some("") => format!("{}.etcd", self.name).into(),
+            Some(directory) => directory.into(),
+        }
     }
 
     /// Returns the memory budget in bytes; `None` if there is no limit.

@@ -98,12 +98,14 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
                 Some(ServeError::Config(_) | ServeError::Start(StartError::OthersRun { .. })) => {
                     ExitCode::from(BAD_COMMAND_LINE)
                 }
-                // A restart would find no data, and might bootstrap an empty cluster.
-                Some(ServeError::Moved { .. }) => ExitCode::from(BAD_COMMAND_LINE),
-                // Each attempt would lock etcd's database, while the operator may be starting etcd.
-                Some(ServeError::Migrate(
-                    MigrateError::Unsupported { .. } | MigrateError::Damaged { .. },
-                )) => ExitCode::from(BAD_COMMAND_LINE),
+                // After a move, a restart would find no data, and might bootstrap an empty cluster.
+                // Each take-over would lock etcd's database, while the operator may be starting it.
+                Some(
+                    ServeError::Moved { .. }
+                    | ServeError::Migrate(
+                        MigrateError::Unsupported { .. } | MigrateError::Damaged { .. },
+                    ),
+                ) => ExitCode::from(BAD_COMMAND_LINE),
                 _ if error.is::<tls::UnusedRestriction>() => ExitCode::from(BAD_COMMAND_LINE),
                 _ => ExitCode::FAILURE,
             }
