@@ -36,7 +36,7 @@ pub(crate) struct StatusPort {
     /// The callers without a member's certificate, among those that were taken last. Their status
     /// may be forged, and is not read. They may also be unknown members that have data, so they
     /// still count as callers, which prevents a bootstrap.
-    strangers: watch::Sender<BTreeSet<String>>,
+    unknown_peers: watch::Sender<BTreeSet<String>>,
     /// The hosts of all declared and listed members since this process has started. A removed
     /// member stays, so that it can learn of its removal.
     hosts: MemberHosts,
@@ -83,7 +83,7 @@ impl StatusPort {
             tls,
             published,
             callers,
-            strangers: watch::Sender::default(),
+            unknown_peers: watch::Sender::default(),
             hosts,
             _listeners: listeners,
         })
@@ -140,15 +140,15 @@ impl StatusPort {
         let callers = self.callers.send_replace(BTreeMap::new());
         let is_known =
             |url: &str| host_of(url).is_some_and(|host| self.hosts.borrow().contains(&host));
-        let strangers = callers.iter().filter(|&(url, is_member)| !is_member && !is_known(url));
-        self.strangers.send_replace(strangers.map(|(url, _)| url.clone()).collect());
+        let unknown_peers = callers.iter().filter(|&(url, is_member)| !is_member && !is_known(url));
+        self.unknown_peers.send_replace(unknown_peers.map(|(url, _)| url.clone()).collect());
         callers.into_keys().collect()
     }
 
     /// Reads the status of whichever process is at `peer_url`, which must be a valid TCP URL. The
     /// request does not name this process, or the two would poll each other as callers forever.
     pub(crate) async fn poll_url(&self, peer_url: &str) -> Poll {
-        if self.strangers.borrow().contains(peer_url) {
+        if self.unknown_peers.borrow().contains(peer_url) {
             return Poll::Unreadable(format!("{peer_url} has no member's certificate"));
         }
         self.get(peer_url, STATUS_PATH).await
