@@ -178,3 +178,24 @@ async fn no_http_port_serves_a_web_page_by_default() {
     assert!(response.starts_with("HTTP/1.1 400"), "{response}");
     assert!(client.get("k").await.expect("a read").is_some());
 }
+
+/// The other members may require a login at their ZooKeeper ports.
+#[tokio::test]
+async fn a_member_without_a_zookeeper_port_protects_all_znodes() {
+    let mut cluster = Cluster::new(1, &[]);
+    let port = free_ports(1);
+    let command = zookeeper::command(&cluster, 0, port);
+    cluster.members[0].launch(command);
+    cluster.healthy().await;
+    let server = format!("--server=127.0.0.1:{port}");
+    run(&["zk", &server, "create", "/open", SECRET]).await.expect("a znode");
+    let file = cluster.members[0].data_dir.with_extension("db");
+    let endpoints = cluster.endpoints();
+    let save = ["snapshot", "save", file.to_str().expect("text"), "--endpoints", &endpoints];
+    run(&save).await.expect("this member's ZooKeeper port admits everybody");
+
+    cluster.members[0].kill();
+    cluster.start().await;
+    let error = run(&save).await.expect_err("the znodes may be protected");
+    assert!(error.contains(PROTECTED), "{error}");
+}
