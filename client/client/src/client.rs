@@ -27,7 +27,7 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Client {
     pub(crate) members: Failover<Channel>,
     signed_in: Authenticator,
-    attempt_timeout: Duration,
+    pub(crate) attempt_timeout: Duration,
     call_timeout: Duration,
 }
 
@@ -276,9 +276,9 @@ impl Client {
 
     /// Makes a call, and tries one member after another, each for up to `timeout`. Once the request
     /// has been sent, it is retried only after errors for which `may_resend` returns true.
-    async fn call_while<T, F>(
+    pub(crate) async fn call_while<T, F>(
         &self,
-        may_resend: fn(&Status) -> bool,
+        may_resend: impl Fn(&Status) -> bool,
         timeout: Duration,
         call: impl Fn(Connection) -> F,
     ) -> Result<T, ClientError>

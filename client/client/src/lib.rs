@@ -16,6 +16,7 @@ mod claim;
 mod counter;
 mod election;
 mod lock;
+mod once;
 mod queue;
 mod register;
 mod settings;

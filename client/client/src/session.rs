@@ -14,15 +14,13 @@ use tenure_api::pb::etcdserverpb::{
     Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
     PutRequest, RequestOp, TxnRequest, TxnResponse,
 };
-use tenure_api::session::{REVISION, SERIAL, SESSION, SessionError};
+use tenure_api::session::{REVISION, SessionError};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
-use crate::client::kv;
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, once};
 
 /// The number of times that a session renews its lease within one TTL.
 const RENEWALS_PER_TTL: u32 = 3;
@@ -35,6 +33,9 @@ const ATTEMPTS_PER_RENEWAL: u32 = 2;
 /// A session executes one write at a time. When it expires (for example because this process has
 /// died) or is revoked, the cluster deletes all keys attached to its lease. Dropping the last clone
 /// of a session only stops the renewal; [`Session::end`] revokes the lease immediately.
+///
+/// A write is resent only to servers that execute it once: Tenure from version 0.3. With etcd, or
+/// through its proxy, a write whose response is lost fails with [`ClientError::NoResponse`].
 #[derive(Clone, Debug)]
 pub struct Session {
     client: Client,
@@ -234,33 +235,14 @@ impl Session {
             return Err(ClientError::SessionEnded);
         }
         *last += 1;
-        let session = format!("{:x}", self.lease);
-        let serial = last.to_string();
-        let value = |text: &str| AsciiMetadataValue::try_from(text).expect("digits are plain text");
-        let metadata = [(SESSION, value(&session)), (SERIAL, value(&serial))];
-        let attempts = AtomicU64::new(0);
-        let response = self.client.call(|channel| {
-            attempts.fetch_add(1, Ordering::Relaxed);
-            let mut request = Request::new(txn.clone());
-            for (key, value) in &metadata {
-                request.metadata_mut().insert(*key, value.clone());
-            }
-            async move { kv(channel).txn(request).await }
-        });
         let response = tokio::select! {
             // The end is checked first, so that no attempt begins after it.
             biased;
             () = self.ended() => return Err(ClientError::SessionEnded),
-            response = response => response,
+            response = once::txn(&self.client, self.lease, *last, &txn) => response,
         };
         let error = match response {
             Ok(response) => return Ok(response),
-            // An earlier attempt, whose response was lost, may have been executed.
-            Err(ClientError::Refused(status))
-                if attempts.load(Ordering::Relaxed) > 1 && !covers_all_attempts(&status) =>
-            {
-                ClientError::NoResponse(status)
-            }
             Err(error) => as_session_error(error),
         };
         if let ClientError::NoResponse(_) = error {
@@ -289,31 +271,6 @@ fn as_session_error(error: ClientError) -> ClientError {
 
 fn is(status: &Status, error: ApiError) -> bool {
     ApiError::from_message(status.message()) == Some(error)
-}
-
-/// Whether `status`, the error of a retried write, also applies to the write's earlier attempts.
-/// This is true of an error that the server caches as the write's result, and of an error about the
-/// state of the session. Any other error, such as for lack of space or of permissions, concerns
-/// only the latest attempt.
-fn covers_all_attempts(status: &Status) -> bool {
-    const KEPT: [ApiError; 11] = [
-        ApiError::EmptyKey,
-        ApiError::KeyNotFound,
-        ApiError::ValueProvided,
-        ApiError::LeaseProvided,
-        ApiError::LeaseNotFound,
-        ApiError::LeaseExist,
-        ApiError::LeaseTtlTooLarge,
-        ApiError::DuplicateKey,
-        ApiError::Compacted,
-        ApiError::FutureRevision,
-        ApiError::InvalidSortOption,
-    ];
-    KEPT.into_iter().any(|error| is(status, error))
-        || matches!(
-            SessionError::from_status(status),
-            Some(SessionError::NotFound | SessionError::ResponseNotKept)
-        )
 }
 
 /// Returns the revision in the header of a response.
@@ -393,16 +350,5 @@ mod tests {
         let second = session.execute(TxnRequest::default()).await;
         assert!(matches!(second, Err(ClientError::SessionEnded)), "{second:?}");
         assert_eq!(*session.inner.serial.lock().await, 1, "the second write has begun");
-    }
-
-    #[test]
-    fn errors_that_sessions_do_not_store_leave_earlier_attempts_unknown() {
-        for error in
-            [ApiError::NoSpace, ApiError::NotSupportedForLearner, ApiError::PermissionDenied]
-        {
-            assert!(!covers_all_attempts(&error.into()), "{error}");
-        }
-        assert!(!covers_all_attempts(&SessionError::TooManyResponses.into()));
-        assert!(covers_all_attempts(&ApiError::KeyNotFound.into()));
     }
 }

@@ -143,6 +143,7 @@ impl Names {
             Command::Cluster(_) => "version",
             Command::Quotas(_) => "quota",
             Command::Sessions(inner) => return self.command_label(&inner.command),
+            Command::Keyed(inner) => return self.command_label(inner),
             Command::AsUser(inner) => return self.command_label(&inner.command),
         };
         text.to_owned()

@@ -20,6 +20,17 @@ pub trait Codec: Sized {
     /// input must cause an error, not a panic.
     fn decode(bytes: &Bytes) -> io::Result<Self>;
 
+    /// Appends the bytes from which the fingerprint of a command is computed. A command with a
+    /// session or an idempotency key counts as a retry only if these bytes are the same, in every
+    /// process and release. They are never decoded.
+    ///
+    /// The default is [`encode`](Self::encode), so override it if a release encodes the same
+    /// command in another way. For a serde type, the bytes have no field whose value is its
+    /// default, and the entries of maps and hash sets are sorted.
+    fn encode_canonical(&self, out: &mut Vec<u8>) -> io::Result<()> {
+        self.encode(out)
+    }
+
     /// Decodes a value like [`decode`](Self::decode), given the feature level of the release that
     /// reads it.
     #[doc(hidden)]

@@ -39,6 +39,10 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
         out.write_all(&msgpack::write_checked(self)?)
     }
 
+    fn encode_canonical(&self, out: &mut Vec<u8>) -> io::Result<()> {
+        out.write_all(&msgpack::canonical::write(self)?)
+    }
+
     fn decode(bytes: &Bytes) -> io::Result<T> {
         T::decode_in_release(bytes, u8::MAX)
     }

@@ -9,6 +9,7 @@
 
 use std::fmt;
 
+use crate::LibraryLevel;
 use crate::machine::schema::Schema;
 use crate::machine::{MachineType, StateMachine};
 
@@ -48,6 +49,17 @@ pub enum Incompatible {
         cluster: FeatureLevel,
         /// The highest feature level that this member supports.
         own: FeatureLevel,
+    },
+    /// The member does not support the cluster's library level.
+    #[error(
+        "the cluster uses library level {cluster}, this member understands {own}: start it with a \
+         newer version, and without a lower limit on that level"
+    )]
+    LibraryTooOld {
+        /// The cluster's library level.
+        cluster: LibraryLevel,
+        /// The highest library level that this member supports.
+        own: LibraryLevel,
     },
     /// The release's command or state types are incompatible with the schema of the cluster's
     /// feature level.
@@ -91,6 +103,7 @@ pub(crate) struct Release {
     /// The state machine's feature level, or the limit in the options if that is lower.
     level: FeatureLevel,
     pub(crate) machine_level: u8,
+    pub(crate) library_level: LibraryLevel,
     pub(crate) schema: Schema,
 }
 
@@ -101,15 +114,30 @@ impl Release {
         let has_sessions = machine_type.has_sessions();
         let session_limits = machine_type.session_limits;
         let schema = Schema { command, state, has_sessions, session_limits };
-        Release { level, machine_level: machine_type.feature_level, schema }
+        let machine_level = machine_type.feature_level;
+        Release { level, machine_level, library_level: LibraryLevel::LATEST, schema }
     }
 
-    /// Checks that this release can run in a cluster with the given feature level and schema. A
-    /// cluster has level 0 until its first leader sets the level.
-    pub(crate) fn check(&self, level: u8, schema: &Schema) -> Result<(), Incompatible> {
+    /// Limits the library level that the release supports.
+    pub(crate) fn limited_to(self, limit: LibraryLevel) -> Release {
+        Release { library_level: self.library_level.min(limit), ..self }
+    }
+
+    /// Checks that this release can run in a cluster with the given levels and schema. A cluster
+    /// has feature level 0 until its first leader sets the level.
+    pub(crate) fn check(
+        &self,
+        level: u8,
+        library_level: LibraryLevel,
+        schema: &Schema,
+    ) -> Result<(), Incompatible> {
         let cluster = FeatureLevel(level);
         if cluster > self.level {
             return Err(Incompatible::TooOld { cluster, own: self.level });
+        }
+        if library_level > self.library_level {
+            let own = self.library_level;
+            return Err(Incompatible::LibraryTooOld { cluster: library_level, own });
         }
         self.schema
             .check_skipped_defaults()

@@ -19,6 +19,7 @@ mod health;
 pub mod identity;
 mod job;
 mod lane;
+mod library_level;
 mod log;
 mod machine;
 mod membership;
@@ -50,16 +51,17 @@ pub use identity::next_log_hash;
 pub use identity::{Identity, IdentityError, MemberRecord};
 pub use job::Job;
 pub use lane::{LaneBounds, LaneQueue};
+pub use library_level::LibraryLevel;
 pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{LogWorker, StartedJob};
 pub use machine::{
     AnyCommand, AnyMachine, AnyOutput, Batch, ClusterEvent, Codec, Context, Database, FileId,
-    FileInfo, Garbage, MachineType, Notice, Receipt, SessionId, Sessions, Shape, SnapshotFiles,
-    SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, Transaction, View,
+    FileInfo, Garbage, KeyUsage, MachineType, Notice, Receipt, SessionId, Sessions, Shape,
+    SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, Transaction, View,
 };
 #[doc(hidden)]
-pub use machine::{CloneMethods, DatabaseMethods};
+pub use machine::{CloneMethods, DatabaseMethods, KEY_BYTES, KeyLimits, ReplayMethod, stable_hash};
 #[cfg(feature = "serde")]
 pub use machine::{load_state, load_with_serde, save_state, save_with_serde};
 pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};

@@ -289,10 +289,10 @@ pub fn recover<D: Disk>(
 ) -> Result<RecoveredStorage<D>, RecoveryError> {
     let Start { record, options, log_options, .. } = start;
     let level = start.feature_level(state.machine_type());
-    let release = Release::new(state.machine_type(), level);
+    let release = Release::new(state.machine_type(), level).limited_to(options.library_level);
     let opened = CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state);
     // Checked first, because an incompatible release best explains why a checkpoint does not load.
-    release.check(state.cluster.level, &state.cluster.schema)?;
+    release.check(state.cluster.level, state.cluster.library_level, &state.cluster.schema)?;
     let (mut checkpoints, newest) = opened?;
     let snapshot = newest.unwrap_or_else(|| Snapshot {
         configuration: record.founders.clone(),
@@ -381,10 +381,10 @@ pub(crate) fn check_understood(
 ) -> Result<(), RecoveryError> {
     let Payload::Command(bytes) = &entry.payload else { return Ok(()) };
     command::decode_header(bytes, level).map_err(|why| NotUnderstood { id: entry.id, why })?;
-    if let Some(ClusterCommand::RaiseLevel { level, schema, .. }) =
+    if let Some(ClusterCommand::RaiseLevel { level, library_level, schema, .. }) =
         command::decode_cluster_command(bytes)
     {
-        release.check(level, &schema)?;
+        release.check(level, library_level, &schema)?;
     }
     Ok(())
 }

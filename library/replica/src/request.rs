@@ -80,11 +80,12 @@ pub enum Failure {
     /// Not executed: the command is too large.
     #[error("the command is too large")]
     TooLarge,
-    /// Not executed: the cluster remembers the maximum number of idempotency keys.
+    /// Not executed: the space for idempotency keys, or their user's share of it, is full.
     #[error("too many idempotency keys are in use")]
     TooManyKeys,
-    /// Not executed: the idempotency key was used for another request.
-    #[error("the idempotency key was used for another request")]
+    /// Not executed: the idempotency key, or the session's sequence number, was used for another
+    /// request.
+    #[error("the idempotency key or sequence number was used for another request")]
     KeyReused,
     /// Not executed: no quorum has disk space for the command.
     #[error("no quorum has disk space for the command")]

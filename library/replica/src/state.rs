@@ -196,7 +196,9 @@ impl Slot {
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         match self {
             Slot::Present(state) => {
-                state.machine.snapshot_bytes() + state.machine.new_files_bytes()
+                state.machine.snapshot_bytes()
+                    + state.machine.new_files_bytes()
+                    + state.sessions.saved_key_bytes(Index(0))
             }
             Slot::Lent { snapshot_bytes, .. } => *snapshot_bytes,
         }

@@ -55,7 +55,7 @@ impl From<Failure> for ProposeError {
         }
         let reason = match failure {
             Failure::TooLarge => "see max_command_bytes of this member and of the leader",
-            Failure::KeyReused => "each request needs its own key",
+            Failure::KeyReused => "a retry must have the same command as its first attempt",
             _ => "the leader or the cluster's feature level does not accept it",
         };
         ProposeError::Rejected { failure, reason: reason.to_owned() }

@@ -77,7 +77,9 @@ impl<M: StateMachine> Leader<M> {
     /// Fails like [`Member::propose`], and with
     /// [`Failure::LeaderChanged`](crate::Failure::LeaderChanged) once the term has ended.
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
-        self.member.propose_if(command, Conditions { term: Some(self.term), session: None }).await
+        self.member
+            .propose_if(command, Conditions { term: Some(self.term), ..Conditions::default() })
+            .await
     }
 }
 

@@ -83,11 +83,12 @@ impl<M: StateMachine> Member<M> {
     pub async fn propose_guarded(
         &self,
         command: M::Command,
+        conditions: Option<Box<Conditions>>,
         admitted: Option<(Box<dyn Send>, Duration)>,
     ) -> Result<M::Output, Failure> {
         let (guard, waited) = admitted.unzip();
         let waited_us = waited.map(|it| u32::try_from(it.as_micros()).unwrap_or(u32::MAX));
-        let write = Self::encode(command, Conditions::default());
+        let write = Self::encode(command, conditions.map(|it| *it).unwrap_or_default());
         let outcome = self
             .shared
             .request(|reply| Request::Propose(write, Proposer { reply, guard }, waited_us))

@@ -1,11 +1,11 @@
 //! Exactly-once proposals (thesis §6.3).
 
 use std::fmt;
+use std::num::NonZeroU64;
 use std::str::FromStr;
 use std::time::Duration;
 
-use sha1::{Digest, Sha1};
-use tenure_replica::{Conditions, EncodedWrite, Failure, StateMachine};
+use tenure_replica::{Conditions, EncodedWrite, Failure, StateMachine, stable_hash};
 use tokio::time::Instant;
 
 use crate::error::ProposeError;
@@ -73,27 +73,35 @@ impl<'de> serde::Deserialize<'de> for SessionId {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct IdempotencyKey {
     hash: u128,
-    fingerprint: u64,
+    /// The hash of the request's content, or 0 if the key is bound to its command.
+    request: u64,
+    owner: Option<NonZeroU64>,
 }
 
 impl IdempotencyKey {
-    /// Creates a key from any bytes. All clients share one namespace, and a key returns its output
-    /// to anybody who knows it. So if clients do not trust each other, include the client's name.
+    /// Creates a key from any bytes. The key is bound to the first command that it is used with.
+    ///
+    /// Such a key returns its output to anybody who knows it. If clients do not trust each other,
+    /// use [`for_user`](Self::for_user).
     pub fn new(key: impl AsRef<[u8]>) -> IdempotencyKey {
-        IdempotencyKey { hash: hash(key.as_ref()), fingerprint: 0 }
+        IdempotencyKey { hash: stable_hash(key.as_ref()), request: 0, owner: None }
     }
 
-    /// Binds the key to the content of its request, such as the path and the body. The same key
-    /// with another content is then rejected with [`Failure::KeyReused`], instead of getting the
-    /// first output.
+    /// Binds the key to the content of its request, such as the path and the body, instead of the
+    /// command. Use this if the commands for one request differ, for example in a timestamp.
     #[must_use]
     pub fn for_request(self, content: impl AsRef<[u8]>) -> IdempotencyKey {
-        IdempotencyKey { fingerprint: hash(content.as_ref()) as u64, ..self }
+        IdempotencyKey { request: stable_hash(content.as_ref()) as u64, ..self }
     }
-}
 
-fn hash(bytes: &[u8]) -> u128 {
-    u128::from_le_bytes(*Sha1::digest(bytes).first_chunk().expect("SHA-1 has 20 bytes"))
+    /// Makes this a key of the user with this name. It is distinct from the same key of other
+    /// users, and counts for that user's [share of all keys](crate::Sessions::max_keys).
+    #[must_use]
+    pub fn for_user(self, name: impl AsRef<[u8]>) -> IdempotencyKey {
+        let user = stable_hash(name.as_ref());
+        let hash = stable_hash([user, self.hash].map(u128::to_le_bytes).as_flattened());
+        IdempotencyKey { hash, owner: Some(NonZeroU64::MIN | user as u64), ..self }
+    }
 }
 
 /// An error from [`Member::propose_once`] or [`Member::propose_idempotent`].
@@ -145,7 +153,8 @@ impl<M: StateMachine> Member<M> {
 
     /// Applies a command exactly once, no matter how often or on which members this method is
     /// called with the same `session` and `sequence`. Sequence numbers must increase, and a session
-    /// may have only one command in flight: concurrent requests need separate sessions.
+    /// may have only one command in flight: concurrent requests need separate sessions. Another
+    /// command with the same sequence number is rejected with [`Failure::KeyReused`].
     ///
     /// The method retries through elections and timeouts for as long as there is no quorum; use
     /// `tokio::time::timeout` to set a deadline. It compiles only for a state machine that [has
@@ -176,11 +185,13 @@ impl<M: StateMachine> Member<M> {
         if session.group != self.group_checksum() {
             return Err(SessionError::OtherGroup);
         }
-        self.propose_in((session.id, sequence), command).await
+        self.propose_in((session.id, sequence), None, command).await
     }
 
     /// Applies a command once for its `key`, no matter how often, how concurrently or on which
     /// members this method is called with that key. Every call returns the output of the first.
+    /// Another command with the same key is rejected with [`Failure::KeyReused`]. Commands count as
+    /// the same by their [canonical form](crate::Codec::encode_canonical).
     ///
     /// The cluster remembers a key [for a limited time](crate::Sessions::expire_keys_after), so the
     /// client must stop its retries before that. The method retries like [`Self::propose_once`],
@@ -207,8 +218,12 @@ impl<M: StateMachine> Member<M> {
         key: IdempotencyKey,
         command: M::Command,
     ) -> Result<M::Output, SessionError> {
-        self.propose_in((tenure_replica::SessionId::of_key(key.hash), key.fingerprint), command)
-            .await
+        self.propose_in(
+            (tenure_replica::SessionId::of_key(key.hash), key.request),
+            key.owner,
+            command,
+        )
+        .await
     }
 
     /// Closes a session, which frees its stored output. Its commands then fail with
@@ -240,12 +255,16 @@ impl<M: StateMachine> Member<M> {
     async fn propose_in(
         &self,
         session: (tenure_replica::SessionId, u64),
+        owner: Option<NonZeroU64>,
         command: M::Command,
     ) -> Result<M::Output, SessionError> {
         const {
             assert!(M::SESSIONS.is_enabled(), "StateMachine::SESSIONS must be `Sessions::ENABLED`");
         }
-        let write = Self::encode(command, Conditions { session: Some(session), term: None });
+        let write = Self::encode(
+            command,
+            Conditions { session: Some(session), owner, ..Conditions::default() },
+        );
         // A retry after the key's expiry would be applied again.
         let limit = if session.0.is_key() { M::SESSIONS.key_expiry() / 2 } else { Duration::MAX };
         self.propose_with_retries(write, limit).await
@@ -318,8 +337,11 @@ mod tests {
     /// With another hash, a retry after an upgrade would count as a new command.
     #[test]
     fn the_stored_form_of_a_key_does_not_change() {
-        let IdempotencyKey { hash, fingerprint } = IdempotencyKey::new("key").for_request("body");
-        let parts = [&hash.to_le_bytes()[..], &fingerprint.to_le_bytes()];
+        let key = IdempotencyKey::new("key").for_request("body");
+        let parts = [&key.hash.to_le_bytes()[..], &key.request.to_le_bytes()];
         assert_unchanged("idempotency-key", UNVERSIONED, parts);
+        let IdempotencyKey { hash, request: _, owner } = key.for_user("user");
+        let parts = [&hash.to_le_bytes()[..], &owner.map_or(0, NonZeroU64::get).to_le_bytes()];
+        assert_unchanged("idempotency-key-of-user", UNVERSIONED, parts);
     }
 }

@@ -242,7 +242,8 @@ impl<Old: Testable, New: Testable> Application for Clients<'_, Old, New> {
         if has_session && !is_retry {
             self.session_commands.push((session, command.clone()));
         }
-        let conditions = Conditions { session: has_session.then_some((session, 1)), term: None };
+        let conditions =
+            Conditions { session: has_session.then_some((session, 1)), ..Conditions::default() };
         let propose = if is_at_old { propose::<Old> } else { propose::<New> };
         match propose(process, now, &command, conditions) {
             Ok(request) => {

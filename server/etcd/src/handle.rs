@@ -7,10 +7,10 @@ use axum::http::{HeaderMap, HeaderName};
 use futures_util::FutureExt;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
-use tenure_kv::ReadPoint;
+use tenure_kv::{Once, ReadPoint};
 use tenure_replica::Identity;
-use tenure_service::{Serial, Service};
-use tenure_store::{Access, Caller, Operation, Snapshot};
+use tenure_service::Service;
+use tenure_store::{Access, Caller, Execution, Operation, Snapshot};
 use tonic::{Request, Status};
 
 use crate::convert::{Responder, to_status};
@@ -30,6 +30,8 @@ pub(crate) struct Executed<T> {
     /// The store's revision after the request.
     pub(crate) revision: i64,
     pub(crate) responder: Responder,
+    /// The way in which an exactly-once write has got its result.
+    pub(crate) execution: Option<Execution>,
 }
 
 impl<T> Executed<T> {
@@ -74,8 +76,8 @@ impl Handle {
         self.execute_once(request, size_bytes, None).await
     }
 
-    /// Executes a request through the Raft log. With a `serial`, which identifies a write within a
-    /// client session, the request is executed exactly once even if it is retried.
+    /// Executes a request through the Raft log. With `once`, the request is executed exactly once
+    /// even if it is retried.
     ///
     /// This is not an `async fn`, whose future would reserve space for the request throughout the
     /// call.
@@ -83,11 +85,12 @@ impl Handle {
         &self,
         request: R,
         size_bytes: usize,
-        serial: Option<Serial>,
+        once: Option<Once>,
     ) -> impl Future<Output = Result<Executed<R::Output>, Status>> {
-        self.service.execute_once(request, size_bytes, serial).map(|executed| {
-            let tenure_service::Executed { response, revision } = executed.map_err(to_status)?;
-            Ok(Executed { response, revision, responder: self.responder_now() })
+        self.service.execute_once(request, size_bytes, once).map(|executed| {
+            let tenure_service::Executed { response, revision, execution } =
+                executed.map_err(to_status)?;
+            Ok(Executed { response, revision, responder: self.responder_now(), execution })
         })
     }
 

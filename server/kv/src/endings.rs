@@ -34,10 +34,7 @@ pub(crate) struct LeasesAtStake(Vec<Ending>);
 impl LeasesAtStake {
     #[inline]
     pub(crate) fn find(store: &Store, command: &Command) -> Option<LeasesAtStake> {
-        let command = match command.without_caller() {
-            Command::Sessions(once) => &*once.command,
-            command => command,
-        };
+        let command = command.repeated().unwrap_or(command.without_caller());
         let (ids, is_expiry) = match command {
             Command::Leases(LeaseCommand::Revoke { id }) => (std::slice::from_ref(id), false),
             Command::Leases(LeaseCommand::Expire { ids }) => (&ids[..], true),

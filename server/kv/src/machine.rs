@@ -9,15 +9,15 @@ use bytes::Bytes;
 use tenure_raft::{ClusterTime, Term};
 use tenure_replica::takeover::Digest;
 use tenure_replica::{
-    CloneMethods, ClusterEvent, Context, Notice, SnapshotFiles, SnapshotReader, SnapshotWriter,
-    StateMachine,
+    CloneMethods, ClusterEvent, Context, Notice, ReplayMethod, SnapshotFiles, SnapshotReader,
+    SnapshotWriter, StateMachine,
 };
 use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::znodes::{Outcome, TreeCommand};
 use tenure_store::{
-    Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, Cursor, KeyCommand,
-    LeaseCommand, LeaseResponse, Limits, OperationCounts, Rejection, Response, Revision, Snapshot,
-    Store, ValueError, ValueFile, Work,
+    Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, Cursor, Execution,
+    KeyCommand, LeaseCommand, LeaseResponse, Limits, OperationCounts, RETRY_CHECK_LEVEL, Rejection,
+    Response, Revision, SessionCommand, Snapshot, Store, ValueError, ValueFile, Work,
 };
 
 use crate::command::Proposal;
@@ -59,6 +59,9 @@ pub struct Written {
     pub time_us: u64,
     /// The work that applying the command has taken at this member.
     pub work: Work,
+    /// The way in which an exactly-once write has got its result; `None` for another command, and
+    /// for a rejection that concerns only this attempt.
+    pub execution: Option<Execution>,
 }
 
 /// An [event](Context::notify) of the store.
@@ -215,6 +218,9 @@ impl Kv {
         };
         let leases = LeasesAtStake::find(&self.store, command);
         let written = execute(self, context.index.0, context.is_awaited)?;
+        if let Some(kept) = self.store.take_kept_response() {
+            context.keep_output(kept);
+        }
         self.operations += self.store.take_operations();
         self.light_remote_commands += u64::from(!context.is_awaited && written.work.is_light());
         if let Some(garbage) = self.store.take_garbage() {
@@ -266,7 +272,14 @@ impl Kv {
     }
 
     fn written(&self, result: Result<Response, Rejection>, revision: i64) -> Written {
-        Written { result, revision, time_us: self.store.time_us(), work: self.store.last_work() }
+        let (time_us, work) = (self.store.time_us(), self.store.last_work());
+        Written { result, revision, time_us, work, execution: self.store.last_execution() }
+    }
+
+    /// Responds to the retry of a write with an idempotency key.
+    fn replay(&self, Proposal(command): &Proposal, kept: &Bytes) -> Written {
+        let (Applied { result, revision, .. }, execution) = self.store.repeat(command, kept);
+        Written { work: Work::default(), execution, ..self.written(result, revision) }
     }
 
     fn write(&self, writer: Writer, since: i64, out: &mut dyn Write) -> io::Result<()> {
@@ -300,14 +313,22 @@ impl StateMachine for Kv {
     type Command = Proposal;
     type Output = Written;
     type Event = Notification;
-    /// Level 2 adds the migration of ZooKeeper's sessions.
-    const FEATURE_LEVEL: u8 = 2;
+    /// Level 2 adds the migration of ZooKeeper's sessions. Level 3 adds idempotency keys, and
+    /// fingerprints and a larger window for the sessions of exactly-once writes.
+    const FEATURE_LEVEL: u8 = 3;
+    const REPLAY: Option<ReplayMethod<Kv>> = Some(Kv::replay);
     const STOPS_ON_DISAGREEMENT: bool = false;
     const CLONE: Option<CloneMethods<Kv>> =
         Some(CloneMethods { machine: Kv::clone, output: Written::clone });
 
     fn command_level(Proposal(command): &Proposal) -> Option<u8> {
-        Some(if let Command::Znodes(command) = command { command.feature_level() } else { 1 })
+        Some(match command.without_caller() {
+            Command::Znodes(command) => command.feature_level(),
+            Command::Keyed(_) | Command::Sessions(SessionCommand { check: Some(_), .. }) => {
+                RETRY_CHECK_LEVEL
+            }
+            _ => 1,
+        })
     }
 
     fn apply(
@@ -388,6 +409,7 @@ impl StateMachine for Kv {
             revision: self.store.revision(),
             time_us: u64::from_le_bytes(*time_us),
             work: Work::default(),
+            execution: None,
         })
     }
 

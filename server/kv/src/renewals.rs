@@ -171,6 +171,7 @@ mod tests {
             result: Ok(Response::Leases(LeaseResponse::Renewed(vec![50, 70]))),
             revision: 3,
             work: tenure_store::Work::default(),
+            execution: None,
         };
         let kept = |ttl_s| Ok(KeptAlive { ttl_s, revision: 3, time_us: 9 });
         assert_eq!(

@@ -97,6 +97,8 @@ pub struct Config {
     pub max_request_bytes: usize,
     /// The maximum number of operations in a transaction.
     pub max_txn_ops: usize,
+    /// The retention of idempotency keys, and their space.
+    pub idempotency_keys: tenure_service::KeyOptions,
     /// The space quota in bytes, above which puts are rejected. `None` for no limit.
     pub quota_backend_bytes: Option<u64>,
     /// The memory that this member may use, in bytes. `None` for no limit.
@@ -348,6 +350,7 @@ impl Config {
             ("heartbeat-interval", heartbeat_interval_ms),
             ("max-request-bytes", self.max_request_bytes as u64),
             ("max-txn-ops", self.max_txn_ops as u64),
+            ("idempotency-key-retention", self.idempotency_keys.retention.as_secs()),
             ("snapshot-count", self.snapshot_count),
         ] {
             if value == 0 {
@@ -508,6 +511,7 @@ impl Config {
             max_request_bytes: self.max_request_bytes,
             draining: self.drain_without_leader,
             max_txn_ops: self.max_txn_ops,
+            idempotency_keys: self.idempotency_keys,
             memory_budget_bytes: self.memory_budget_bytes,
             memory_probe: self.memory_probe.clone(),
             auto_compaction: self.auto_compaction,

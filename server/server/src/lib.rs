@@ -43,8 +43,8 @@ pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};
 pub use tenure_net::{Url, UrlError};
 pub use tenure_runtime::{EarlyCommit, Host, IdentityFault, StartError, StopError};
 pub use tenure_service::{
-    AutoCompaction, Draining, JwtSettings, MemoryProbe, OnPhase, Phase, RootPassword, SignMethod,
-    activity,
+    AutoCompaction, Draining, JwtSettings, KeyOptions, MemoryProbe, OnPhase, Phase, RootPassword,
+    SignMethod, activity,
 };
 
 #[cfg(doctest)]

@@ -1,7 +1,7 @@
 //! The errors of the service, which a front end translates into those of its protocol.
 
 use tenure_replica::{ChangeFailure, ChangeRefusal, Failure};
-use tenure_store::{Rejection, UserRejection};
+use tenure_store::{Execution, Rejection, UserRejection};
 use tokio::sync::oneshot;
 
 /// The reason why a request has failed.
@@ -10,6 +10,9 @@ pub enum Error {
     /// The store has rejected the request. Every member reaches the same decision.
     #[error("rejected: {0:?}")]
     Rejected(Rejection),
+    /// The store has rejected an exactly-once write, and repeats this rejection for each retry.
+    #[error("rejected: {0:?}")]
+    RejectedOnce(Rejection, Execution),
     /// The cluster could not serve the request. The [`Failure`] says whether the request may have
     /// been executed.
     #[error(transparent)]

@@ -27,6 +27,7 @@ use crate::auth::tokens::AcceptedTokens;
 use crate::error::Limit;
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::fitness::{Draining, Fitness};
+use crate::member::key_space::{KeyOptions, KeySpace};
 use crate::member::lease_ids::LeaseIds;
 use crate::member::no_space_alarm::NoSpaceAlarm;
 use crate::member::published_state::PublishedState;
@@ -59,13 +60,15 @@ pub struct Options {
     pub max_request_bytes: usize,
     /// Maximum number of operations in a transaction.
     pub max_txn_ops: usize,
+    /// The retention of idempotency keys, and their space.
+    pub idempotency_keys: KeyOptions,
     /// The member's election timeout, from which the minimum lease TTL is derived.
     pub election_timeout: Duration,
     /// The calls that the member steers to other members while it cannot serve them.
     pub draining: Draining,
     /// The memory that this member may use, in bytes; `None` for no limit. Two thirds are for the
-    /// store's in-memory index, up to an eighth for clients' connections and requests, and up to a
-    /// thirty-second for the value cache.
+    /// store's in-memory index, up to an eighth for clients' connections and requests, a sixteenth
+    /// for idempotency keys, and up to a thirty-second for the value cache.
     pub memory_budget_bytes: Option<u64>,
     /// The source of later values of the memory budget; `None` if the budget is fixed.
     pub memory_probe: Option<MemoryProbe>,
@@ -103,6 +106,7 @@ impl Default for Options {
             max_connections: 1 << 10,
             max_request_bytes: 3 << 19,
             max_txn_ops: 128,
+            idempotency_keys: KeyOptions::default(),
             election_timeout: Duration::from_secs(1),
             draining: Draining::NewCalls,
             memory_budget_bytes: None,
@@ -164,6 +168,7 @@ impl Running {
         let write_window = WriteWindow::new(&writes.queue, options.election_timeout);
         let write_rates = Arc::new(WriteRates::default());
         let has_long_acls = Arc::<AtomicBool>::default();
+        let key_space = Arc::new(KeySpace::new(options.idempotency_keys));
         let (no_space, warnings) = NoSpaceAlarm::new();
         let publisher = Publisher::new(
             state.clone(),
@@ -177,6 +182,7 @@ impl Running {
             DelayReporter::new(write_window.clone(), writes.queue.clone()),
             write_rates.clone(),
             has_long_acls.clone(),
+            key_space.clone(),
             no_space.warnings.clone(),
         );
         dispatcher.spawn(&host, report_fault.clone()).map_err(thread_error)?;
@@ -219,6 +225,7 @@ impl Running {
             write_window,
             write_rates,
             has_long_acls,
+            key_space,
             replica_index_limit_bytes: u64::MAX.into(),
             refused_proposals: 0.into(),
             lost_values,

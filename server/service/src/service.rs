@@ -24,6 +24,7 @@ use crate::auth::tokens::AcceptedTokens;
 use crate::error::{Error, Limit};
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::fitness::Fitness;
+use crate::member::key_space::KeySpace;
 use crate::member::lease_ids::LeaseIds;
 use crate::member::no_space_alarm::NoSpaceAlarm;
 use crate::member::published_state::PublishedState;
@@ -71,6 +72,7 @@ pub(crate) struct Shared {
     pub(crate) write_rates: Arc<WriteRates>,
     /// Whether checking the ACL of some znode may take much longer than changing the znode.
     pub(crate) has_long_acls: Arc<AtomicBool>,
+    pub(crate) key_space: Arc<KeySpace>,
     /// The size of the index for which this member has memory, if it is a read replica; otherwise
     /// `u64::MAX`.
     pub(crate) replica_index_limit_bytes: AtomicU64,
@@ -127,16 +129,6 @@ pub enum ZnodeProtection {
     All,
 }
 
-/// Identifies a write within a client session, so that the write is executed exactly once even if
-/// it is retried.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Serial {
-    /// The id of the session's lease.
-    pub session: i64,
-    /// The sequence number of the write within the session, starting at 1.
-    pub serial: u64,
-}
-
 /// The result of a request that was executed.
 #[derive(Debug)]
 pub struct Executed<T> {
@@ -144,6 +136,14 @@ pub struct Executed<T> {
     pub response: T,
     /// The store's revision after the request.
     pub revision: i64,
+    /// The way in which an exactly-once write has got its result; `None` for any other request.
+    pub execution: Option<tenure_store::Execution>,
+}
+
+impl<T> Executed<T> {
+    pub(crate) fn new(response: T, revision: i64) -> Executed<T> {
+        Executed { response, revision, execution: None }
+    }
 }
 
 impl Service {

@@ -11,7 +11,7 @@ use tenure_runtime::Host;
 use tenure_runtime::simulation::SimulatedWorld;
 use tenure_runtime::unstable::RecoveredMember;
 use tenure_service::{
-    AuthError, AutoCompaction, Error, HeldLock, Limit, Options, Running, Serial, Service,
+    AuthError, AutoCompaction, Error, HeldLock, Limit, Options, Running, Service,
 };
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{
@@ -188,7 +188,13 @@ fn a_write_of_a_session_is_executed_once_until_its_lease_ends() {
     run(Options::default(), async |service| {
         let session = grant(service, 60).await;
         let write = async || {
-            service.execute_once(put("k", 0), 0, Some(Serial { session, serial: 1 })).await
+            service
+                .execute_once(
+                    put("k", 0),
+                    0,
+                    Some(tenure_kv::Once::Serial { session, serial: 1, window: 1 }),
+                )
+                .await
         };
         assert_eq!(write().await.unwrap().response, write().await.unwrap().response);
         assert_eq!(service.status().await.unwrap().revision, 2);

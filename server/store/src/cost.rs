@@ -191,6 +191,7 @@ impl<'a> Estimator<'a> {
                 batch.writes.iter().for_each(|write| self.znode_write(write));
             }
             Command::Sessions(once) => self.command(&once.command),
+            Command::Keyed(command) => self.command(command),
             Command::AsUser(wrapped) => self.command(&wrapped.command),
             // These commands are rare, or a member sends them itself.
             Command::Keys(KeyCommand::Compact { .. })

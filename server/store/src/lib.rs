@@ -27,6 +27,7 @@
 #![warn(missing_docs)]
 
 mod crc;
+mod execution;
 mod garbage;
 mod hash;
 mod rejection;
@@ -54,6 +55,7 @@ mod complexity_tests;
 
 pub use applied::{Applied, AppliedSummary};
 pub use cost::Cost;
+pub use execution::Execution;
 pub use garbage::Garbage;
 pub use hash::StateHash;
 pub use operation::Operation;
@@ -87,7 +89,9 @@ pub use tables::keys::values::Values;
 pub use tables::leases::{Lease, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, MAX_TTL_S};
 pub use tables::quotas::command::{MAX_QUOTAS, QuotaCommand, QuotaLimits, QuotaRejection};
 pub use tables::quotas::{PrefixQuota, Quotas};
-pub use tables::sessions::{SESSION_WINDOW, SessionCommand};
+pub use tables::sessions::{
+    MAX_SESSION_WINDOW, RETRY_CHECK_LEVEL, RetryCheck, SESSION_WINDOW, SessionCommand,
+};
 pub use tables::users::caller::{Caller, CallerCommand, Proof};
 pub use tables::users::command::{Permission, UserCommand};
 pub use tables::users::rejection::UserRejection;

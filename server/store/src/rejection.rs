@@ -60,6 +60,9 @@ pub enum Rejection {
     /// too many later writes, or the session predates a restore.
     #[error("the serial number is too old")]
     SerialTooOld,
+    /// The serial number of an exactly-once write was used for another request.
+    #[error("the serial number was used for another request")]
+    SerialReused,
     /// A retried exactly-once write was executed before, but its response was too long to be kept
     /// for retries.
     #[error("the write was applied at revision {revision}, but its response was not stored")]

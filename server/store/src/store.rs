@@ -12,8 +12,9 @@ use crate::tables::leases::MAX_LEASES_IN_ENTRY;
 use crate::tables::znodes::{Outcome, Tree};
 use crate::watch::Changes;
 use crate::{
-    Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Lease, Limits, OperationCounts,
-    Quotas, Rejection, Revision, StateHash, Users, ValueError, ValueView, Values, Work, check,
+    Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Execution, Lease, Limits,
+    OperationCounts, Quotas, Rejection, Revision, StateHash, Users, ValueError, ValueView, Values,
+    Work, check,
 };
 
 /// The key-value state machine: the replicated state, and the methods that apply log entries to it.
@@ -43,6 +44,10 @@ pub struct Store {
     garbage: Option<Garbage>,
     /// The outcome of the last command, if it was a command on znodes.
     outcome: Option<Outcome>,
+    /// The way in which the last command has got its result, if it is an exactly-once write.
+    execution: Option<Execution>,
+    /// The encoded result of the last command, if that has a new idempotency key.
+    kept: Option<Bytes>,
     /// The operations executed since the last call of [`Self::take_operations`].
     operations: OperationCounts,
     /// The work that the last command has taken.
@@ -67,6 +72,8 @@ impl Store {
             time_us: 0,
             garbage: None,
             outcome: None,
+            execution: None,
+            kept: None,
             operations: OperationCounts::default(),
             work: Work::default(),
         }
@@ -197,6 +204,7 @@ impl Store {
         let checked = check(command, &Limits::NONE);
         let result = checked.and_then(|()| self.state.tables.execute(command, &mut applying));
         (self.garbage, self.outcome) = (applying.garbage, applying.outcome);
+        (self.execution, self.kept) = (applying.execution, applying.kept);
         self.operations += applying.operations;
         let added_bytes = self.size_bytes().saturating_sub(before_bytes);
         self.work = Work { added_bytes, ..applying.work };
@@ -232,6 +240,8 @@ impl Store {
             time_us: self.time_us,
             garbage: None,
             outcome: None,
+            execution: None,
+            kept: None,
             operations: OperationCounts::default(),
             work: Work::default(),
         }
@@ -258,6 +268,27 @@ impl Store {
     /// Takes the outcome of the last command, if it was a command on znodes.
     pub fn take_outcome(&mut self) -> Option<Outcome> {
         self.outcome.take()
+    }
+
+    /// The way in which the last command has got its result, if it is an exactly-once write and
+    /// the result is final.
+    pub fn last_execution(&self) -> Option<Execution> {
+        self.execution
+    }
+
+    /// Takes the encoded result of the last command, if that was a [`Command::Keyed`] with a final
+    /// result. The bytes are the same on all members.
+    pub fn take_kept_response(&mut self) -> Option<Bytes> {
+        self.kept.take()
+    }
+
+    /// Returns the result for the retry of a [`Command::Keyed`], from the bytes that were
+    /// [`kept`](Self::take_kept_response). The caller's permissions are checked again.
+    pub fn repeat(&self, command: &Command, kept: &Bytes) -> (Applied, Option<Execution>) {
+        let mut applying = Applying::new(Responses::All, self.time_us);
+        let result = self.state.tables.repeat_keyed(command, kept, &mut applying);
+        let revision = applying.done_at.unwrap_or(self.revision());
+        (Applied { result, revision, changes: 0 }, applying.execution)
     }
 
     /// Returns the counts of the operations executed since the last call, and resets them.

@@ -112,6 +112,10 @@ pub(crate) struct Applying {
     /// If the command retries an exactly-once write, and so is not executed again: the store's
     /// revision after the first execution.
     pub(crate) done_at: Option<i64>,
+    /// Set if the command is an exactly-once write whose result is final.
+    pub(crate) execution: Option<crate::Execution>,
+    /// The encoded result of a command with a new idempotency key, if that result is final.
+    pub(crate) kept: Option<bytes::Bytes>,
     /// The memory that the command released, if freeing it takes long.
     pub(crate) garbage: Option<Garbage>,
     /// The outcome of a command on znodes.
@@ -129,6 +133,8 @@ impl Applying {
             operations: crate::OperationCounts::default(),
             work: crate::Work::default(),
             done_at: None,
+            execution: None,
+            kept: None,
             garbage: None,
             outcome: None,
         }

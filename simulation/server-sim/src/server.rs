@@ -563,6 +563,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         initial_election_tick_advance: true,
         max_request_bytes: 3 << 19,
         max_txn_ops: 128,
+        idempotency_keys: tenure_server::KeyOptions::default(),
         quota_backend_bytes: Some(2 << 30),
         memory_budget_bytes: Some(MEMORY_BYTES),
         memory_probe: None,

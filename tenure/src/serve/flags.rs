@@ -7,7 +7,8 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use tenure_ctl::boolean::GoBool;
 use tenure_server::{
-    Config, ConfigError, Draining, EarlyCommit, MemoryProbe, RootPassword, Url, WebOrigin,
+    Config, ConfigError, Draining, EarlyCommit, KeyOptions, MemoryProbe, RootPassword, Url,
+    WebOrigin,
 };
 
 use super::auth_token::AuthToken;
@@ -170,6 +171,14 @@ pub(crate) struct ServeArguments {
     /// Maximum operations in one transaction
     #[arg(long, value_name = "COUNT", default_value_t = 128, help_heading = "Limits")]
     max_txn_ops: usize,
+    /// How long an idempotency key is remembered; a later retry is executed again
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = go_duration)]
+    #[arg(help_heading = "Limits")]
+    idempotency_key_retention: Duration,
+    /// Memory for idempotency keys, in bytes; beyond it, new keys are refused. 0 for a sixteenth of
+    /// the smallest member's memory budget
+    #[arg(long, value_name = "BYTES", default_value_t = 0, help_heading = "Limits")]
+    idempotency_key_bytes: u64,
     /// Space quota in bytes; above it, puts are refused with NOSPACE. 0 for 2 GiB, -1 for no limit
     #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true)]
     #[arg(help_heading = "Limits")]
@@ -389,6 +398,10 @@ impl ServeArguments {
             peer_relay: self.peer_relay,
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
+            idempotency_keys: KeyOptions {
+                retention: self.idempotency_key_retention,
+                max_bytes: Some(self.idempotency_key_bytes).filter(|&bytes| bytes > 0),
+            },
             memory_budget_bytes: self.memory_budget(),
             memory_probe: (self.memory_budget_bytes == 0)
                 .then(|| MemoryProbe(Arc::new(tenure_server::available_memory_bytes))),

@@ -22,6 +22,20 @@ async fn begin(port: u16, method: &str, path: &str, headers: &str, body: &str) -
     stream
 }
 
+/// Sends an HTTP/1.1 request, and returns the whole response.
+pub(crate) async fn exchange(
+    port: u16,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> String {
+    let mut stream = begin(port, method, path, headers, body).await;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("it answers");
+    response
+}
+
 /// Sends an HTTP/1.1 request, and returns the status and the body of the response.
 pub(crate) async fn send(
     port: u16,
@@ -30,9 +44,7 @@ pub(crate) async fn send(
     headers: &str,
     body: &str,
 ) -> (u16, String) {
-    let mut stream = begin(port, method, path, headers, body).await;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("it answers");
+    let response = exchange(port, method, path, headers, body).await;
     let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     (

@@ -39,6 +39,7 @@ mod declared;
 mod dev;
 mod discovery;
 mod draining;
+mod exactly_once;
 mod force_new_cluster;
 mod garbage;
 mod gateway;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest};
-use tenure_api::session::{SERIAL, SESSION, SessionError};
+use tenure_api::session::{SERIAL, SESSION, SessionError, WINDOW};
 use tenure_client::{
     Barrier, Chain, Client, ClientError, Counter, Election, Lock, Queue, Register, Session,
     Settings,
@@ -398,12 +398,14 @@ async fn an_invalid_session_is_reported_and_nothing_is_executed() {
     // A different request with the same serial number is rejected.
     let delete = DeleteRangeRequest { key: "k".into(), ..DeleteRangeRequest::default() };
     let deleted = client.kv.clone().delete_range(repeatable(delete, &session, "7")).await;
-    assert_eq!(refused(deleted.expect_err("the number is used")), SessionError::Invalid);
+    assert_eq!(refused(deleted.expect_err("the number is used")), SessionError::Reused);
     for serial in ["0", "x", ""] {
         let status = client.kv.clone().put(repeatable(put(), &session, serial)).await;
         assert_eq!(refused(status.expect_err("no number")), SessionError::Invalid);
     }
-    client.kv.clone().put(repeatable(put(), &session, "99")).await.expect("a put");
+    let mut forgetful = repeatable(put(), &session, "99");
+    forgetful.metadata_mut().insert(WINDOW, 1.into());
+    client.kv.clone().put(forgetful).await.expect("a put");
     let old = client.kv.clone().put(repeatable(put(), &session, "7")).await;
     assert_eq!(refused(old.expect_err("it is forgotten")), SessionError::TooOld);
     client

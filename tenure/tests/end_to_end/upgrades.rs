@@ -33,11 +33,11 @@ async fn a_rollback_is_possible_until_all_members_are_upgraded() {
     assert!(cluster.members[1].terminate().await.success());
     cluster.start().await;
     for position in 1..3 {
-        assert_eq!(feature_level(&cluster.members[0]).await, 2);
+        assert_eq!(feature_level(&cluster.members[0]).await, 3);
         upgrade(&mut cluster, position).await;
     }
     eventually("the level is raised", async || {
-        (feature_level(&cluster.members[0]).await == 3).then_some(())
+        (feature_level(&cluster.members[0]).await == 4).then_some(())
     })
     .await;
     cluster.assert_equal().await;

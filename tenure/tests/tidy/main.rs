@@ -105,6 +105,9 @@ const REAL_DISK: &str = "library/disk/src/real_disk";
 /// never iterate over the tables, and their hashers have no random seed.
 const LOOKUP_TABLES: [&str; 2] =
     ["simulation/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
+/// The files that remove the order of an embedder's hash tables from an encoding, and test that.
+const CANONICAL_FORM: [&str; 2] =
+    ["library/codec/src/msgpack/canonical.rs", "library/codec/src/msgpack/items.rs"];
 /// Files that are exempt from the check that their crate is deterministic. One sleeps between two
 /// runs of a simulation, to detect state machines that read a clock. One crashes a real process.
 const REAL_TIME: [&str; 2] =
@@ -204,6 +207,7 @@ fn deterministic_crates_use_no_clock_randomness_or_hash_order() {
                 .iter()
                 .chain(&REAL_TIME)
                 .chain(&LOOKUP_TABLES)
+                .chain(&CANONICAL_FORM)
                 .any(|exempt| file.starts_with(exempt))
             {
                 continue;

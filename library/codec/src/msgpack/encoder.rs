@@ -7,6 +7,7 @@ use std::{io, mem};
 use serde::de::value::Error;
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
+use super::items::{Canonical, Items, is_hash_set};
 use super::token::{MAX_SOMES, Token};
 
 type Name = &'static str;
@@ -31,6 +32,8 @@ pub(super) struct Output {
     pub(super) has_wrapped_nil: bool,
     /// Whether skipped fields are written, as [`SKIPPED`].
     pub(super) marks_skipped: bool,
+    /// The state for writing the canonical form, if that is wanted.
+    pub(super) canonical: Option<Box<Canonical>>,
     pub(super) max_depth: usize,
     pub(super) position: Position,
 }
@@ -96,6 +99,7 @@ impl Output {
             is_map: matches!(header, Token::Map(_)),
             announced: header.children(),
             written: 0,
+            items: if matches!(header, Token::Map(_)) { Items::Fields } else { Items::Ordered },
             name: variant.unwrap_or_default(),
             outer_depth,
             out: self,
@@ -192,6 +196,17 @@ impl<'a> Serializer for &'a mut Output {
         self.begin(None, Token::Array(length.unwrap_or(0)))
     }
 
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result {
+        let mut items = items.into_iter();
+        let is_set = self.canonical.is_some() && is_hash_set::<I>();
+        let mut sequence = self.begin(None, Token::Array(items.size_hint().0))?;
+        if is_set {
+            sequence.items = Items::Elements;
+        }
+        items.try_for_each(|item| sequence.item(&item))?;
+        sequence.finish()
+    }
+
     fn serialize_tuple(self, length: usize) -> Result<Compound<'a>> {
         self.begin(None, Token::Array(length))
     }
@@ -211,7 +226,9 @@ impl<'a> Serializer for &'a mut Output {
     }
 
     fn serialize_map(self, length: Option<usize>) -> Result<Compound<'a>> {
-        self.begin(None, Token::Map(length.unwrap_or(0)))
+        // A struct with a flattened field is written as a map of unknown length.
+        let items = if length.is_some() { Items::Entries } else { Items::Fields };
+        Ok(Compound { items, ..self.begin(None, Token::Map(length.unwrap_or(0)))? })
     }
 
     fn serialize_struct(self, name: Name, length: usize) -> Result<Compound<'a>> {
@@ -238,6 +255,7 @@ pub(super) struct Compound<'a> {
     /// The number of keys and values according to the header.
     announced: usize,
     written: usize,
+    items: Items,
     /// The name of the struct or the variant.
     name: Name,
     outer_depth: usize,
@@ -259,8 +277,17 @@ impl Compound<'_> {
     }
 
     /// Corrects the header if the length was unknown, or was announced wrongly.
-    fn finish(self) -> Result {
+    fn finish(mut self) -> Result {
         self.out.position.depth = self.outer_depth;
+        if let Some(canonical) = &mut self.out.canonical
+            && self.items != Items::Ordered
+        {
+            let content = self.out.bytes.split_off(self.header.end);
+            let owner = (self.name, self.announced);
+            self.written = canonical
+                .rewrite(owner, self.items, &content, &mut self.out.bytes)
+                .map_err(Error::custom)?;
+        }
         if self.written != self.announced {
             let token =
                 if self.is_map { Token::Map(self.written / 2) } else { Token::Array(self.written) };

@@ -6,9 +6,11 @@
 //! Serde can write values that it cannot read, or that it reads as other values. A value is
 //! therefore decoded as a test before it is stored.
 
+pub(super) mod canonical;
 mod decoder;
 mod encoder;
 mod implied;
+mod items;
 mod outline;
 pub(super) mod token;
 

@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Index, NodeId, Payload};
 
@@ -10,7 +11,7 @@ use super::{ApplyError, Committed, Decoded, Outcome, needs_transaction};
 use crate::database::{Ledger, failed};
 use crate::identity::HistoryId;
 use crate::machine::schema::Schema;
-use crate::machine::sessions::{Seen, SessionTable};
+use crate::machine::sessions::{Once, Seen, SessionTable};
 use crate::machine::{
     AnyMachine, AnyOutput, AnyTransaction, ClusterEvent, Command, Context, Effects, EntryContext,
     MachineType, Notice, SnapshotReader, SnapshotWriter, StateReplaced,
@@ -146,8 +147,8 @@ impl Executor<'_> {
             ..Context::default()
         };
         let mut context = EntryContext { entry: context, effects };
-        while let Some(expired) = self.sessions.first_expired(entry.time) {
-            Arc::make_mut(self.sessions).evict(expired);
+        if self.sessions.has_expired(entry.time) {
+            Arc::make_mut(self.sessions).expire(entry.time, self.cluster.library_level);
         }
         let output = name_index_in_panic(index, || match body {
             Some(Body::Machine(command)) => {
@@ -202,64 +203,64 @@ impl Executor<'_> {
         &mut self,
         context: &mut EntryContext<'_>,
         command: &dyn Command,
-        Conditions { term, session }: Conditions,
+        conditions: Conditions,
     ) -> Result<Option<Result<AnyOutput, Failure>>, ApplyError> {
-        let session = if self.machine_type.has_sessions() { session } else { None };
-        let earlier = match &session {
-            _ if term.is_some_and(|term| term != context.entry.term) => {
-                Some(Err(Failure::LeaderChanged))
-            }
-            None => None,
-            Some((id, sequence)) => {
-                match self.sessions.seen(*id, *sequence, context.entry.index) {
-                    Seen::New => None,
-                    Seen::Applied(output) => {
-                        let output = match output {
-                            Some(bytes) if context.entry.is_awaited => {
-                                self.machine_type.decode_output(bytes)
-                            }
-                            _ => None,
-                        };
-                        Some(output.ok_or(Failure::OutputLost))
-                    }
-                    Seen::Expired => Some(Err(Failure::SessionExpired)),
-                    Seen::OtherRequest => Some(Err(Failure::KeyReused)),
-                    Seen::Full => Some(Err(Failure::TooManyKeys)),
-                    // The first leader is about to set the limits.
-                    Seen::KeysUnsupported if self.cluster.level == 0 => {
-                        Some(Err(Failure::NotCaughtUp))
-                    }
-                    Seen::KeysUnsupported => Some(Err(Failure::Unsupported)),
-                }
-            }
+        let Context { index, time, term, .. } = context.entry;
+        let once = conditions.once();
+        let earlier = if conditions.term.is_some_and(|expected| expected != term) {
+            Some(Err(Failure::LeaderChanged))
+        } else {
+            once.and_then(|once| self.earlier_result(&once, &context.entry))
         };
-        if earlier.is_some() {
+        if let Some(earlier) = earlier {
             self.change(context, None, &[])?;
-            return Ok(earlier);
+            return Ok(context.entry.is_awaited.then(|| self.replay(command, &earlier?)));
         }
         // Every member stores the last output of a session, so the machine must produce the output
         // even if no client waits here.
-        context.entry.is_awaited |= session.is_some();
-        let is_new = !self.has_stored(context.entry.index);
+        let keeps_outputs = self.machine_type.keeps_outputs;
+        context.entry.is_awaited |= once.is_some() && !keeps_outputs;
+        let is_new = !self.has_stored(index);
         let output = if is_new { self.target.apply(context, command)? } else { None };
-        if let Some(session) = session {
+        if let Some(once) = once {
             let encoded = match &output {
+                _ if keeps_outputs => context.entry.kept_output.take(),
                 Some(output) => output.encode(),
-                None => self.database.take_output(context.entry.index),
+                None => self.database.take_output(index),
             };
             if self.machine_type.has_database
                 && is_new
                 && let Some(bytes) = &encoded
             {
-                self.database.store_output(context.entry.index, bytes);
+                self.database.store_output(index, bytes);
             }
-            Arc::make_mut(self.sessions).record(
-                session,
-                (context.entry.index, context.entry.time),
-                encoded,
-            );
+            if encoded.is_some() || !keeps_outputs {
+                Arc::make_mut(self.sessions).record(&once, (index, time), encoded);
+            }
         }
         Ok(output.map(Ok))
+    }
+
+    /// Returns the stored output of a command that was applied before, or the reason why the
+    /// command must not be applied. Returns `None` for a new command.
+    fn earlier_result(&self, once: &Once, entry: &Context) -> Option<Result<Bytes, Failure>> {
+        Some(Err(match self.sessions.seen(once, (entry.index, entry.time)) {
+            Seen::New => return None,
+            Seen::Applied(Some(output)) => return Some(Ok(Bytes::copy_from_slice(output))),
+            Seen::Applied(None) => Failure::OutputLost,
+            Seen::Expired => Failure::SessionExpired,
+            Seen::OtherRequest => Failure::KeyReused,
+            Seen::Full => Failure::TooManyKeys,
+            // The first leader is about to set the limits.
+            Seen::KeysUnsupported if self.cluster.level == 0 => Failure::NotCaughtUp,
+            Seen::KeysUnsupported => Failure::Unsupported,
+        }))
+    }
+
+    /// Returns the output for a retry of `command`, whose first output was stored as `stored`.
+    fn replay(&mut self, command: &dyn Command, stored: &Bytes) -> Result<AnyOutput, Failure> {
+        let by_machine = self.target.machine().and_then(|it| it.replay(command, stored));
+        by_machine.or_else(|| self.machine_type.decode_output(stored)).ok_or(Failure::OutputLost)
     }
 
     /// Applies an entry that has no command for the state machine: a change to the cluster's
@@ -271,7 +272,8 @@ impl Executor<'_> {
         removed: &[NodeId],
     ) -> Result<(), ApplyError> {
         let event = match command {
-            Some(ClusterCommand::RaiseLevel { level, history_id, schema }) => {
+            Some(ClusterCommand::RaiseLevel { level, library_level, history_id, schema }) => {
+                self.cluster.library_level = self.cluster.library_level.max(library_level);
                 self.cluster.history_id = self.cluster.history_id.or(HistoryId::new(history_id));
                 if level > self.cluster.level {
                     if !self.has_stored(context.entry.index)

@@ -4,13 +4,14 @@
 //! ```text
 //! part   = header-block body-block… empty-block
 //! block  = length:4 checksum:4 payload
-//! header = applied_index:8 cursor:16 is_whole:1 since:16 stamp cluster-state [1]
+//! header = applied_index:8 cursor:16 is_whole:1 since:16 stamp cluster-state ([1] | keys_since:8)
 //! stamp  = index:8 [hash:8]
 //! body   = [sessions] machine-data
 //! ```
 //!
 //! Numbers are little endian. A block's checksum is the CRC32C of the lengths and payloads of the
-//! part so far. The body has sessions if the header ends with the byte 1.
+//! part so far. At library level 1, the body has sessions if the header ends with the byte 1. From
+//! level 2 it always has them, without the idempotency keys up to the index `keys_since`.
 //!
 //! Only a machine with a database has the hash, and it has no machine data. A copy of its database
 //! is a file with one part, whose header is the byte 1.
@@ -23,6 +24,8 @@ use bytes::{Buf, BufMut};
 use tenure_disk::{DiskFile, read_exact_at};
 use tenure_raft::Index;
 
+use crate::LibraryLevel;
+use crate::checkpoint::segments::Segment;
 use crate::machine::receipt::Stamp;
 use crate::machine::sessions::SessionTable;
 use crate::machine::{MachineType, SnapshotReader, SnapshotWriter, View};
@@ -34,16 +37,34 @@ const MAX_PAYLOAD_BYTES: usize = 256 << 10;
 
 /// The header of a part, which is one saved snapshot within a segment file: a whole state, or the
 /// changes since an earlier state.
+#[derive(Clone)]
 pub(crate) struct Header {
     pub(crate) applied_index: Index,
     pub(crate) cursor: u128,
     /// The version of the state (`StateMachine::cursor`, such as a revision) after which the saved
     /// changes begin; `None` if a whole state was saved.
     pub(crate) since: Option<u128>,
+    /// The index up to which the idempotency keys are in earlier parts; 0 if this part has all.
+    pub(crate) keys_since: Index,
     /// The content of the machine's database, if it has one.
     pub(crate) stamp: Stamp,
     pub(crate) cluster: ClusterState,
     has_sessions: bool,
+}
+
+impl Header {
+    /// Whether the part needs no earlier part.
+    fn is_whole(&self) -> bool {
+        self.since.is_none() && self.keys_since == Index(0)
+    }
+
+    /// Whether the part can be loaded after a checkpoint whose last segment is `last`.
+    pub(crate) fn follows(&self, last: Option<&Segment>) -> bool {
+        let follows = |(since, last): (u128, &Segment)| {
+            last.cursor >= since && last.last_included.index >= self.keys_since
+        };
+        self.is_whole() || self.since.zip(last).is_some_and(follows)
+    }
 }
 
 /// An error in writing or reading one saved snapshot (a part) of a checkpoint's segment file.
@@ -57,12 +78,17 @@ pub(crate) enum PartError {
 }
 
 /// Encodes `state` as a header and a snapshot in checksummed blocks, and passes each block to
-/// `sink`. With `since`, only the changes after that `StateMachine::cursor` are saved.
+/// `sink`. With `base`, an index and the `StateMachine::cursor` at that index, only the later
+/// changes are saved where that is possible.
 pub(crate) fn save(
     state: &State,
-    since: Option<u128>,
+    base: Option<(Index, u128)>,
     sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> Result<(), PartError> {
+    let (keys_since, since) = base.unzip();
+    let keys_since = keys_since.unwrap_or(Index(0));
+    let since = since.filter(|_| state.machine.has_incremental_snapshots());
+    let level = state.cluster.library_level;
     let mut writer = BlockWriter { sink, block: vec![0; HEAD_BYTES], crc: 0, error: None };
     writer.block.put_u64_le(state.applied_index.0);
     writer.block.put_u128_le(state.machine.cursor());
@@ -73,10 +99,15 @@ pub(crate) fn save(
         writer.block.put_u64_le(state.database.stamp.hash);
     }
     state.cluster.encode(&mut writer.block);
-    let has_sessions = !state.sessions.is_empty();
-    writer.block.extend(has_sessions.then_some(1));
+    let has_sessions = level >= LibraryLevel::FINGERPRINTS || !state.sessions.is_empty();
+    if level >= LibraryLevel::FINGERPRINTS {
+        writer.block.put_u64_le(keys_since.0);
+    } else {
+        writer.block.extend(has_sessions.then_some(1));
+    }
     writer.end_block();
-    let saved = if has_sessions { state.sessions.save(&mut writer) } else { Ok(()) };
+    let saved =
+        if has_sessions { state.sessions.save(level, keys_since, &mut writer) } else { Ok(()) };
     let saved = saved.and_then(|()| {
         if state.machine_type().has_database {
             Ok(())
@@ -185,33 +216,44 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         }
     }
 
-    /// Verifies the checksums of all saved snapshots (parts) in the file. Returns the
-    /// `StateMachine::cursor` after which the changes of the first part begin (`None` for a whole
-    /// state), and the header of the last part.
+    /// Verifies the checksums of all saved snapshots (parts) in the file. Returns the headers of
+    /// the first part and of the last.
     pub(crate) fn verify(
         &mut self,
         machine_type: &MachineType,
-    ) -> Result<(Option<u128>, Header), PartError> {
-        let mut last = self.begin_part(machine_type)?;
-        let since = last.since;
+    ) -> Result<(Header, Header), PartError> {
+        let first = self.begin_part(machine_type)?;
+        let mut last = first.clone();
         self.end_part()?;
         while self.offset < self.len_bytes {
             last = self.begin_part(machine_type)?;
             self.end_part()?;
         }
-        Ok((since, last))
+        Ok((first, last))
     }
 
     /// Loads all saved snapshots (parts) in the file into `state`, in order. A file from another
-    /// member may have increments that the state already contains, which are skipped.
-    pub(crate) fn load(&mut self, state: &mut State) -> Result<(), PartError> {
+    /// member may have increments that the state already contains, which are skipped. `end` is the
+    /// last index of the checkpoint that the file belongs to.
+    pub(crate) fn load(&mut self, state: &mut State, end: Index) -> Result<(), PartError> {
         while self.offset < self.len_bytes {
-            let Header { applied_index, since, stamp, cluster, has_sessions, .. } =
-                self.begin_part(state.machine_type())?;
-            let is_new = since.is_none() || applied_index > state.applied_index;
-            let is_needed = is_new && !state.machine_type().has_database;
-            let empty = SessionTable::new(cluster.schema.session_limits);
-            let sessions = if has_sessions { empty.load(self) } else { Ok(empty) };
+            let header = self.begin_part(state.machine_type())?;
+            let is_new = header.is_whole() || header.applied_index > state.applied_index;
+            let Header { applied_index, since, keys_since, stamp, cluster, has_sessions, .. } =
+                header;
+            if keys_since > state.applied_index {
+                return Err(PartError::Damaged("an earlier part is missing"));
+            }
+            // Such a part is only kept for its idempotency keys.
+            let is_replaced = applied_index < end && !state.machine.has_incremental_snapshots();
+            let is_needed = is_new && !is_replaced && !state.machine_type().has_database;
+            let limits = cluster.schema.session_limits;
+            let sessions = if has_sessions && is_new {
+                let earlier = (keys_since > Index(0)).then_some(&*state.sessions);
+                SessionTable::load(limits, cluster.library_level, earlier, self)
+            } else {
+                Ok(SessionTable::new(limits))
+            };
             if is_new {
                 // Set before the machine loads, because the feature level may explain a failure.
                 state.cluster = cluster;
@@ -259,8 +301,14 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let index = Index(input.try_get_u64_le().ok()?);
             let hash = if machine_type.has_database { input.try_get_u64_le().ok()? } else { 0 };
             let cluster = ClusterState::decode(&mut input)?;
-            matches!(input, [] | [1]).then_some(Header {
+            let keys_since = if cluster.library_level >= LibraryLevel::FINGERPRINTS {
+                u64::from_le_bytes(input.try_into().ok()?)
+            } else {
+                matches!(input, [] | [1]).then_some(0)?
+            };
+            Some(Header {
                 has_sessions: !input.is_empty(),
+                keys_since: Index(keys_since),
                 applied_index,
                 cursor,
                 since: (!is_whole).then_some(since),
@@ -342,9 +390,11 @@ mod tests {
 
     fn part(text: &str, index: u64, since: Option<u128>) -> Vec<u8> {
         let mut bytes = Vec::new();
-        save(&State::new(Text(text.into()), Index(index)), since, &mut |block| {
-            bytes.write_all(block)
-        })
+        save(
+            &State::new(Text(text.into()), Index(index)),
+            since.map(|it| (Index(0), it)),
+            &mut |block| bytes.write_all(block),
+        )
         .expect("it is saved");
         bytes
     }
@@ -354,7 +404,7 @@ mod tests {
         disk.place("segment", bytes);
         let mut state = State::new(Text("old".into()), Index(0));
         SegmentReader::new(&disk.open("segment").expect("it is there"), bytes.len() as u64)
-            .load(&mut state)?;
+            .load(&mut state, Index(0))?;
         Ok((state.machine.downcast::<Text>().0, state.applied_index.0))
     }
 

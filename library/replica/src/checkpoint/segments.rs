@@ -12,11 +12,15 @@
 //! method of 1980). After n checkpoints there are about log₂ n files, and no record has been
 //! written more than about log₂ n times. Large files are merged only when there are several of
 //! similar size. When there is more obsolete data than live data, the whole state is written again.
+//!
+//! A machine without incremental snapshots is in each segment as a whole. Its segments are kept
+//! only if they mostly consist of idempotency keys.
 
-use tenure_raft::EntryId;
+use tenure_raft::{EntryId, Index};
 
+use crate::LibraryLevel;
 use crate::checkpoint::files::{FileName, ListedFile};
-use crate::machine::AnyMachine;
+use crate::state::State;
 
 /// The maximum number of segment files in a checkpoint. Merging normally keeps the number lower.
 /// But a merged segment is written from memory, which is impossible once the state machine no
@@ -57,23 +61,25 @@ impl Segment {
 /// Returns how many of the previous checkpoint's `segments` a new checkpoint of `state` keeps. Zero
 /// means that the whole state is written. `max_dead_bytes` of obsolete data are tolerated
 /// regardless of the size of the state.
-pub(crate) fn kept_segments(
-    segments: &[Segment],
-    state: &AnyMachine,
-    max_dead_bytes: u64,
-) -> usize {
+pub(crate) fn kept_segments(segments: &[Segment], state: &State, max_dead_bytes: u64) -> usize {
     let Some(last) = segments.last() else { return 0 };
-    if segments.len() == MAX_SEGMENTS || !state.can_save_changes(last.cursor) {
+    let State { machine, sessions, .. } = state;
+    let key_bytes = sessions.saved_key_bytes(Index(0));
+    let is_mostly_keys = state.cluster.library_level >= LibraryLevel::FINGERPRINTS
+        && !machine.has_incremental_snapshots()
+        && 2 * key_bytes > segments[0].len_bytes;
+    let can_follow = |segment: &Segment| is_mostly_keys || machine.can_save_changes(segment.cursor);
+    if segments.len() == MAX_SEGMENTS || !can_follow(last) {
         return 0;
     }
-    let mut written_bytes = state.changes_bytes(last.cursor);
+    let mut written_bytes = machine.changes_bytes(last.cursor)
+        + sessions.saved_session_bytes()
+        + sessions.saved_key_bytes(last.last_included.index);
     let mut kept = segments.len();
     let mut later_bytes = written_bytes;
     // The first segment holds the complete older state: it is replaced only when everything is
     // written again.
-    for at in
-        (1..segments.len()).rev().take_while(|&at| state.can_save_changes(segments[at - 1].cursor))
-    {
+    for at in (1..segments.len()).rev().take_while(|&at| can_follow(&segments[at - 1])) {
         let len_bytes = segments[at].len_bytes;
         let is_eager = len_bytes < LARGE_BYTES || at >= MANY_SEGMENTS;
         if len_bytes * if is_eager { 1 } else { FAN_OUT - 1 } <= later_bytes {
@@ -84,8 +90,9 @@ pub(crate) fn kept_segments(
         later_bytes += len_bytes;
     }
     let kept_bytes: u64 = segments[..kept].iter().map(|segment| segment.len_bytes).sum();
-    let live_bytes =
-        Some(state.snapshot_bytes()).filter(|&bytes| bytes > 0).unwrap_or(segments[0].len_bytes);
+    let live_bytes = Some(machine.snapshot_bytes() + key_bytes)
+        .filter(|&bytes| bytes > 0)
+        .unwrap_or(segments[0].len_bytes);
     let max_bytes = (2 * live_bytes).saturating_add(max_dead_bytes);
     if kept_bytes + written_bytes > max_bytes { 0 } else { kept }
 }
@@ -98,8 +105,8 @@ mod tests {
     #[test]
     fn there_are_never_more_files_than_the_limit() {
         let segment = Segment { last_included: EntryId::ZERO, cursor: 0, len_bytes: 100, crc: 0 };
-        let kept =
-            |count| kept_segments(&vec![segment.clone(); count], &Text::default().into(), u64::MAX);
+        let state = State::new(Text::default(), Index(0));
+        let kept = |count| kept_segments(&vec![segment.clone(); count], &state, u64::MAX);
         assert_eq!([kept(MAX_SEGMENTS), kept(MAX_SEGMENTS - 1)], [0, MAX_SEGMENTS - 1]);
     }
 }

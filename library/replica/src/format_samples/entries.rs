@@ -1,6 +1,7 @@
 //! The samples of log entries, which have the version of a command's header, and of receipts.
 
 use std::io;
+use std::num::{NonZeroU32, NonZeroU64};
 
 use bytes::Bytes;
 use tenure_format_samples::{assert_unchanged, each_variant};
@@ -12,8 +13,8 @@ use crate::machine::schema::Schema;
 use crate::membership::cluster_state::ClusterCommand;
 use crate::proposal::command;
 use crate::{
-    AnyCommand, Conditions, Context, MachineType, ProposalId, SessionId, Sessions, SnapshotReader,
-    SnapshotWriter, StateMachine,
+    AnyCommand, Conditions, Context, KeyLimits, LibraryLevel, MachineType, ProposalId, SessionId,
+    Sessions, SnapshotReader, SnapshotWriter, StateMachine,
 };
 
 /// A state machine of an embedder, of which only the commands matter.
@@ -38,7 +39,12 @@ impl StateMachine for Machine {
 }
 
 fn cluster_commands() -> Vec<ClusterCommand> {
-    let raise = |schema| ClusterCommand::RaiseLevel { level: 2, history_id: 3, schema };
+    let raise = |schema| ClusterCommand::RaiseLevel {
+        level: 2,
+        library_level: LibraryLevel::FIRST,
+        history_id: 3,
+        schema,
+    };
     let mut commands = each_variant![
         ClusterCommand::RaiseLevel { .. } => raise(Schema::default()),
         ClusterCommand::Diverged(_) => ClusterCommand::Diverged(member(4)),
@@ -73,10 +79,34 @@ fn the_bytes_of_entries_change_only_with_the_version_of_the_header() {
     for (kind, bytes) in payloads.iter().map(crate::record::to_parts) {
         parts.push([&[kind][..], &bytes].concat().into());
     }
-    parts
-        .push(encode(Conditions { term: Some(Term(4)), session: Some((SessionId::of_key(5), 6)) }));
+    parts.push(encode(Conditions {
+        term: Some(Term(4)),
+        session: Some((SessionId::of_key(5), 6)),
+        ..Conditions::default()
+    }));
     parts.extend(cluster_commands().into_iter().map(|it| command::encode_for_cluster(id, it)));
     assert_unchanged("entries", version, parts);
+}
+
+#[test]
+fn the_bytes_of_entries_at_library_level_2_change_only_with_the_version_of_the_header() {
+    let id = ProposalId { member: member(1), incarnation: 2, attempt: 3 };
+    let conditions = Conditions {
+        term: Some(Term(4)),
+        session: Some((SessionId::of_key(5), 0)),
+        fingerprint: None,
+        owner: NonZeroU64::new(6),
+        key_limits: Some(KeyLimits { retention_s: NonZeroU32::MAX, max_bytes: 7 }),
+    };
+    // The entry has the computed fingerprint, which must not change either.
+    let write = crate::EncodedWrite::new::<Machine>(&record(), conditions);
+    let write = command::with_id(write.payload.expect("it can be encoded"), id);
+    let (library_level, schema) = (LibraryLevel::FINGERPRINTS, Schema::default());
+    let raise = ClusterCommand::RaiseLevel { level: 2, library_level, history_id: 3, schema };
+    let hash = library_level.mix_into(None).expect("it has a hash").get().to_le_bytes();
+    let version = write[0];
+    let parts = [write, command::encode_for_cluster(id, raise), hash.to_vec().into()];
+    assert_unchanged("entries-library-level-2", version, parts);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tenure_raft::{ClusterTime, Index, NodeId, Term};
 
 /// Information about the entry that is being applied, and the means to emit events of the type `E`.
@@ -38,6 +39,7 @@ pub struct Context<E = ()> {
     pub is_replay: bool,
     pub(crate) events: Vec<E>,
     pub(crate) garbage: Vec<Garbage>,
+    pub(crate) kept_output: Option<Bytes>,
 }
 
 /// The context of an awaited entry with index 1, in term 1, at time 0 and feature level 1.
@@ -52,6 +54,7 @@ impl<E> Default for Context<E> {
             is_replay: false,
             events: Vec::new(),
             garbage: Vec::new(),
+            kept_output: None,
         }
     }
 }
@@ -73,6 +76,13 @@ impl<E> Context<E> {
     /// Drops a value on a background thread. Use it for values that are slow to free.
     pub fn drop_in_background(&mut self, value: impl Send + 'static) {
         self.garbage.push(Garbage::new(value));
+    }
+
+    /// Stores `output` with the command's idempotency key, for `StateMachine::REPLAY`. Without this
+    /// call, the key of such a machine stays unused. All members must store the same bytes.
+    #[doc(hidden)]
+    pub fn keep_output(&mut self, output: Bytes) {
+        self.kept_output = Some(output);
     }
 
     /// Returns a context of the same entry, for events of the type `F`.

@@ -3,12 +3,12 @@
 //!
 //! ```text
 //! state   = level:1 flags:1 [number:8 term:8 index:8] history:8 [digest]
-//!           removed diverged [schema]
+//!           removed diverged [schema] [library_level:1]
 //! removed = diverged = count:2 id:8…            numbers are little endian
 //! flags   =  1                                  no quorum agrees on a state
 //!            2                                  unsettled; the number is the origin
 //!            4                                  unconfirmed; the number is the data hash
-//!            8, 16                              schema, log digest are present
+//!            8, 16, 32                          schema, log digest, library level are present
 //! command = 1 level:1 history:8 [schema]        raise the feature level
 //!         | 2 id:8                              a member has diverged
 //!         | 3                                   no quorum agrees on a state
@@ -16,6 +16,7 @@
 //!         | 5                                   confirm
 //!         | 6                                   an unknown entry of the predecessor
 //!         | 7 id:16                             close a session
+//!         | 8 library_level:1 command           the command 1, with a library level above 1
 //! ```
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use bytes::{Buf, BufMut};
 use tenure_codec::Shape;
 use tenure_raft::{Entry, EntryId, Index, NodeId, Term};
 
+use crate::LibraryLevel;
 use crate::identity::{HistoryId, LogDigest};
 use crate::machine::schema::Schema;
 use crate::machine::{MachineType, SessionId};
@@ -40,6 +42,8 @@ pub(crate) struct ClusterState {
     /// The cluster's feature level, which limits the commands in the log. It is 0 until the first
     /// leader has set it, and never decreases.
     pub(crate) level: u8,
+    /// The version of the replica's own rules, which never decreases.
+    pub(crate) library_level: LibraryLevel,
     /// The schema of the cluster's feature level: the types that every member can decode.
     pub(crate) schema: Schema,
     /// The random id that distinguishes clusters with the same initial members and cluster id;
@@ -78,15 +82,17 @@ const UNSETTLED: u8 = 2;
 const UNCONFIRMED: u8 = 4;
 const HAS_SCHEMA: u8 = 8;
 const HAS_LOG_DIGEST: u8 = 16;
+const HAS_LIBRARY_LEVEL: u8 = 32;
 
 /// A command that changes the cluster state. Leaders propose these commands themselves; only
 /// `CloseSession` comes from a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ClusterCommand {
-    /// Raises the cluster's feature level, and sets its schema. The first such command also sets
-    /// the history id.
+    /// Raises the cluster's feature level with its schema, or its library level, or both. The first
+    /// such command also sets the history id.
     RaiseLevel {
         level: u8,
+        library_level: LibraryLevel,
         history_id: u64,
         schema: Schema,
     },
@@ -131,10 +137,11 @@ impl ClusterState {
                 || self.level == 0 && machine_type.state_shape().is_known())
     }
 
-    /// Returns the cluster state for a new cluster that is restored from a backup. Only the feature
-    /// level and the schema are kept.
+    /// Returns the cluster state for a new cluster that is restored from a backup. Only the levels
+    /// and the schema are kept.
     pub(crate) fn for_new_cluster(self) -> ClusterState {
-        ClusterState { level: self.level, schema: self.schema, ..ClusterState::default() }
+        let ClusterState { level, library_level, schema, .. } = self;
+        ClusterState { level, library_level, schema, ..ClusterState::default() }
     }
 
     /// Adds an entry to the digest of the log, after the entry has been executed.
@@ -189,6 +196,8 @@ impl ClusterState {
         };
         let flags = if self.schema.is_empty() { flags } else { flags | HAS_SCHEMA };
         let flags = if self.log.is_none() { flags } else { flags | HAS_LOG_DIGEST };
+        let has_library_level = self.library_level > LibraryLevel::FIRST;
+        let flags = if has_library_level { flags | HAS_LIBRARY_LEVEL } else { flags };
         out.extend([self.level, flags | u8::from(self.disagrees)]);
         out.extend(numbers.into_iter().flatten().flat_map(u64::to_le_bytes));
         out.put_u64_le(HistoryId::bits(self.history_id));
@@ -204,6 +213,7 @@ impl ClusterState {
         if !self.schema.is_empty() {
             self.schema.encode(out);
         }
+        out.extend(has_library_level.then_some(self.library_level.0));
     }
 
     pub(crate) fn decode(input: &mut &[u8]) -> Option<ClusterState> {
@@ -214,16 +224,16 @@ impl ClusterState {
             let term = Term(input.try_get_u64_le().ok()?);
             Some((number, EntryId::new(Index(input.try_get_u64_le().ok()?), term)))
         };
-        let inheritance = match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_DIGEST) {
-            0 => Inheritance::Settled,
-            UNSETTLED => numbers().and_then(|(id, last)| {
-                Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last })
-            })?,
-            UNCONFIRMED => {
-                numbers().map(|(data_hash, last)| Inheritance::Unconfirmed { data_hash, last })?
-            }
-            _ => return None,
-        };
+        let inheritance =
+            match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_DIGEST | HAS_LIBRARY_LEVEL) {
+                0 => Inheritance::Settled,
+                UNSETTLED => numbers().and_then(|(id, last)| {
+                    Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last })
+                })?,
+                UNCONFIRMED => numbers()
+                    .map(|(data_hash, last)| Inheritance::Unconfirmed { data_hash, last })?,
+                _ => return None,
+            };
         let disagrees = flags & DISAGREES != 0;
         let history_id = HistoryId::new(input.try_get_u64_le().ok()?);
         let log = if flags & HAS_LOG_DIGEST == 0 { None } else { Some(LogDigest::decode(input)?) };
@@ -245,6 +255,11 @@ impl ClusterState {
             } else {
                 Schema::decode(input)?
             },
+            library_level: if flags & HAS_LIBRARY_LEVEL == 0 {
+                LibraryLevel::FIRST
+            } else {
+                LibraryLevel(input.try_get_u8().ok()?)
+            },
         })
     }
 }
@@ -256,6 +271,7 @@ impl ClusterState {
         let history_id = HistoryId::from_random(3);
         ClusterState {
             level: 2,
+            library_level: LibraryLevel::FIRST,
             schema,
             history_id: Some(history_id),
             log: Some(LogDigest::new(history_id, EntryId::new(Index(1), Term(1)))),
@@ -280,7 +296,10 @@ fn remember(ids: &mut Vec<NodeId>, id: NodeId) {
 impl ClusterCommand {
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         match self {
-            ClusterCommand::RaiseLevel { level, history_id, schema } => {
+            ClusterCommand::RaiseLevel { level, library_level, history_id, schema } => {
+                if library_level > LibraryLevel::FIRST {
+                    out.extend([8, library_level.0]);
+                }
                 out.extend([1, level]);
                 out.put_u64_le(history_id);
                 if !schema.is_empty() {
@@ -306,6 +325,10 @@ impl ClusterCommand {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<ClusterCommand> {
+        let (library_level, bytes) = match bytes {
+            [8, level, rest @ ..] if rest.starts_with(&[1]) => (LibraryLevel(*level), rest),
+            bytes => (LibraryLevel::FIRST, bytes),
+        };
         match bytes {
             [1, level, rest @ ..] => {
                 let mut rest = rest;
@@ -314,6 +337,7 @@ impl ClusterCommand {
                     if rest.is_empty() { Schema::default() } else { Schema::decode(&mut rest)? };
                 rest.is_empty().then_some(ClusterCommand::RaiseLevel {
                     level: *level,
+                    library_level,
                     history_id,
                     schema,
                 })
@@ -360,6 +384,7 @@ mod tests {
     fn state_and_command_decoding_is_all_or_nothing() {
         let mut state = ClusterState {
             level: 3,
+            library_level: LibraryLevel::LATEST,
             history_id: HistoryId::new(5),
             log: HistoryId::new(5).map(|id| LogDigest::new(id, EntryId::ZERO)),
             disagrees: true,
@@ -388,6 +413,7 @@ mod tests {
         for command in [
             ClusterCommand::RaiseLevel {
                 level: 9,
+                library_level: LibraryLevel::LATEST,
                 history_id: 8,
                 schema: Schema { has_sessions: true, ..Schema::default() },
             },

@@ -33,8 +33,8 @@ pub struct MemberInfo {
     pub directory_id: Option<u64>,
     /// The feature level that the member's release supports; `None` before its first start.
     pub feature_level: Option<FeatureLevel>,
-    /// A checksum of the schema of the member's release; `None` if the schema is empty, as with
-    /// types that are encoded by hand.
+    /// A checksum of the schema and the library level of the member's release. It is `None` at
+    /// library level 1 if the schema is empty, as with types that are encoded by hand.
     pub schema_hash: Option<NonZeroU32>,
     /// The member's election priority; 0 by default. Leadership moves to the voter with the highest
     /// priority among those that are about as fast as the fastest. Votes do not depend on it.

@@ -5,8 +5,8 @@ mod names;
 
 pub use self::early_commit::EarlyCommit;
 pub use self::names::OptionNames;
-use crate::FeatureLevel;
 use crate::placement::types::LeaderPlacement;
+use crate::{FeatureLevel, LibraryLevel};
 
 /// Settings of a [`Replica`](crate::Replica). Durations are in microseconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,6 +17,9 @@ pub struct Options {
     /// An upper limit on the state machine's feature level. While members of a new release are
     /// limited to the old level, they can still be downgraded.
     pub feature_level: FeatureLevel,
+    /// An upper limit on the library level, with the same purpose. A member that is limited to an
+    /// older feature level keeps the library level from rising too.
+    pub library_level: LibraryLevel,
     /// Whether the member supports an artificial feature level above the state machine's, which
     /// adds no command. Only tests of upgrades set this.
     #[doc(hidden)]
@@ -181,6 +184,7 @@ impl Default for Options {
         Options {
             raft: tenure_raft::Options::default(),
             feature_level: FeatureLevel::MAX,
+            library_level: LibraryLevel::LATEST,
             imitates_next_release: false,
             bootstrap_timeout_us: 0,
             bootstrap_listen_us: 250_000,

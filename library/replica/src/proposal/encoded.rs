@@ -7,7 +7,9 @@ use tenure_raft::{NodeId, Term};
 
 use super::command::{self, Body, Conditions, ProposalId};
 use crate::FeatureLevel;
-use crate::machine::{Command, MachineType, SessionId, StateMachine, borrow_command};
+use crate::machine::{
+    Codec, Command, MachineType, SessionId, StateMachine, borrow_command, stable_hash,
+};
 use crate::membership::cluster_state::ClusterCommand;
 
 /// A placeholder. The real id is filled in each time that a write is submitted to a leader.
@@ -32,7 +34,11 @@ pub struct EncodedWrite {
 impl EncodedWrite {
     /// Encodes a command that is to be executed only if `conditions` hold. If that fails, so does
     /// its proposal, with [`Failure::Undecodable`](crate::Failure::Undecodable).
-    pub fn new<M: StateMachine>(command: &M::Command, conditions: Conditions) -> EncodedWrite {
+    pub fn new<M: StateMachine>(command: &M::Command, mut conditions: Conditions) -> EncodedWrite {
+        // A key with a sequence number is bound to its request, whose commands may differ.
+        if conditions.session.is_some_and(|(id, sequence)| !id.is_key() || sequence == 0) {
+            conditions.fingerprint = conditions.fingerprint.or_else(|| fingerprint(command));
+        }
         EncodedWrite::encode(MachineType::of::<M>(), &borrow_command::<M>(command), conditions)
     }
 
@@ -74,4 +80,11 @@ impl EncodedWrite {
             (_, Body::Cluster(_)) => None,
         }
     }
+}
+
+/// Returns the fingerprint of a command, unless the command cannot be encoded.
+fn fingerprint(command: &impl Codec) -> Option<NonZeroU64> {
+    let mut bytes = Vec::new();
+    command.encode_canonical(&mut bytes).ok()?;
+    Some(NonZeroU64::MIN | stable_hash(&bytes) as u64)
 }

@@ -1,5 +1,7 @@
-//! The cluster's feature level (see [`FeatureLevel`]): knowing it, raising it, and checking that
-//! this release supports it.
+//! The cluster's [`FeatureLevel`] and [`LibraryLevel`]: knowing them, raising them, and checking
+//! that this release supports them.
+
+use std::num::NonZeroU32;
 
 use tenure_raft::{Configuration, Index, NodeId, RoleKind};
 
@@ -9,7 +11,7 @@ use crate::identity::HistoryId;
 use crate::machine::MachineType;
 use crate::machine::schema::Schema;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState};
-use crate::{FeatureLevel, Incompatible, MemberInfo, MemberRecord};
+use crate::{FeatureLevel, Incompatible, LibraryLevel, MemberInfo, MemberRecord};
 
 /// The feature level and schema of this release, and the progress of raising the cluster's level.
 #[derive(Clone, Debug)]
@@ -17,19 +19,22 @@ pub(super) struct Levels {
     /// The highest level that this member supports.
     own: FeatureLevel,
     release: Release,
-    /// The highest feature level of the cluster for which this release's compatibility has been
-    /// checked.
-    checked_level: u8,
+    /// The levels of the cluster for which this release's compatibility was last checked.
+    checked: (u8, LibraryLevel),
     /// The index of the last entry with which this leader raised the feature level.
     raised_at: Index,
 }
 
 impl Levels {
-    pub(super) fn new(machine_type: &MachineType, own: FeatureLevel) -> Levels {
+    pub(super) fn new(
+        machine_type: &MachineType,
+        own: FeatureLevel,
+        library_level: LibraryLevel,
+    ) -> Levels {
         Levels {
             own,
-            release: Release::new(machine_type, own),
-            checked_level: 0,
+            release: Release::new(machine_type, own).limited_to(library_level),
+            checked: (0, LibraryLevel::FIRST),
             raised_at: Index(0),
         }
     }
@@ -37,6 +42,18 @@ impl Levels {
     /// The schema of this release's commands and state.
     pub(super) fn schema(&self) -> &Schema {
         &self.release.schema
+    }
+
+    /// The checksum that this member publishes as [`MemberInfo::schema_hash`].
+    pub(super) fn published_hash(&self) -> Option<NonZeroU32> {
+        self.release.library_level.mix_into(self.release.schema.hash())
+    }
+
+    /// The library level to which this member lets the cluster rise. A member that is limited to an
+    /// older feature level may be rolled back, to a release with an older library.
+    fn wanted_library_level(&self) -> LibraryLevel {
+        let is_limited = self.own.0 < self.release.machine_level;
+        if is_limited { LibraryLevel::FIRST } else { self.release.library_level }
     }
 
     /// The highest feature level of a command that may be proposed. Until the cluster has a level,
@@ -52,13 +69,15 @@ impl Levels {
     /// members understand. A member that is still catching up after its start may not have applied
     /// the entry that raised the level yet.
     pub(super) fn knows_level(&self, cluster: &ClusterState, has_caught_up: bool) -> bool {
-        self.release.machine_level == 1
-            || cluster.level >= self.own.0
-            || cluster.level > 0 && has_caught_up
+        let knows_feature_level = self.release.machine_level == 1 || cluster.level >= self.own.0;
+        // Only the commands of sessions depend on the library level.
+        let knows_library_level = !self.release.schema.has_sessions
+            || cluster.library_level >= self.release.library_level;
+        knows_feature_level && knows_library_level || cluster.level > 0 && has_caught_up
     }
 
-    /// As the leader, proposes to raise the cluster's feature level to the level that all members
-    /// have published. Returns whether an entry was appended.
+    /// As the leader, proposes to raise the cluster's levels to those that all members have
+    /// published. Returns whether an entry was appended.
     pub(super) fn raise_level(
         &mut self,
         shared: &mut Shared,
@@ -70,7 +89,8 @@ impl Levels {
         // id.
         let current = cluster.level;
         let has_history = cluster.history_id.is_some();
-        if current >= self.own.0 && has_history {
+        let wanted = self.wanted_library_level();
+        if current >= self.own.0 && cluster.library_level >= wanted && has_history {
             return false;
         }
         let term = shared.node.current_term();
@@ -87,15 +107,23 @@ impl Levels {
             self.published_level(shared.node.configuration(), own_info)
         };
         let level = level.max(FeatureLevel(current));
-        if level.0 == current && has_history {
+        let is_supported =
+            current == 0 || self.is_library_published(shared.node.configuration(), own_info);
+        let library_level = if is_supported { wanted } else { LibraryLevel::FIRST };
+        let library_level = library_level.max(cluster.library_level);
+        if level.0 == current && library_level == cluster.library_level && has_history {
             return false;
         }
         // A cluster's only founder may have been given its id in advance.
         let random_id = HistoryId::from_random(record.incarnation().id);
         let history_id = record.history.id.unwrap_or(random_id).0.get();
         let schema = if level.0 == current { &cluster.schema } else { &self.release.schema };
-        let command =
-            ClusterCommand::RaiseLevel { level: level.0, history_id, schema: schema.clone() };
+        let command = ClusterCommand::RaiseLevel {
+            level: level.0,
+            library_level,
+            history_id,
+            schema: schema.clone(),
+        };
         let Some(entry) = shared.propose_for_cluster(command) else {
             return false;
         };
@@ -125,13 +153,27 @@ impl Levels {
         lowest.unwrap_or(FeatureLevel(0)).min(self.own)
     }
 
-    /// Checks that this release is compatible with the cluster's feature level. Each level is
-    /// checked only once.
+    /// Whether every member has published this release's library level, and is not limited to an
+    /// older feature level.
+    fn is_library_published(
+        &self,
+        configuration: &Configuration,
+        own_info: Option<&MemberInfo>,
+    ) -> bool {
+        let Some(own_hash) = own_info.and_then(|info| info.schema_hash) else { return false };
+        configuration.members().all(|id| {
+            let info = MemberInfo::from_configuration(configuration, id);
+            info.schema_hash == Some(own_hash)
+                && info.feature_level >= Some(FeatureLevel(self.release.machine_level))
+        })
+    }
+
+    /// Checks that this release is compatible with the cluster's levels, if they have changed.
     pub(super) fn check(&mut self, cluster: &ClusterState) -> Result<(), Incompatible> {
-        if cluster.level <= self.checked_level {
+        if (cluster.level, cluster.library_level) <= self.checked {
             return Ok(());
         }
-        self.checked_level = cluster.level;
-        self.release.check(cluster.level, &cluster.schema)
+        self.checked = (cluster.level, cluster.library_level);
+        self.release.check(cluster.level, cluster.library_level, &cluster.schema)
     }
 }

@@ -143,7 +143,7 @@ impl Replica {
         let identity = record.identity;
         let machine_type = state.machine_type();
         let is_inherited = record.history.initial_state == InitialState::Inherited;
-        let levels = Levels::new(machine_type, options.feature_level);
+        let levels = Levels::new(machine_type, options.feature_level, options.library_level);
         let storage = Storage::new(&state, log_size, restored.commit_index, levels.schema());
         let applier = Applier::new(&restored, Peers::is_new_member(&restored));
         let peers = Peers::new(record, &restored, &options, now);
@@ -282,7 +282,7 @@ impl Replica {
     /// them.
     pub fn publish(&mut self, info: MemberInfo) {
         let feature_level = Some(self.shared.options.feature_level);
-        let schema_hash = self.levels.schema().hash();
+        let schema_hash = self.levels.published_hash();
         self.membership.publish(MemberInfo { feature_level, schema_hash, ..info });
     }
 

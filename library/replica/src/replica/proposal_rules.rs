@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::shared::Shared;
-use crate::FeatureLevel;
 use crate::membership::cluster_state::ClusterState;
-use crate::proposal::command;
+use crate::proposal::command::{self, Conditions};
+use crate::{FeatureLevel, LibraryLevel};
 
 const NO_SESSIONS: &str = "sessions are new";
 
@@ -35,7 +35,7 @@ impl ProposalRules {
         self,
         shared: &Shared,
         cluster: &ClusterState,
-        command: Bytes,
+        mut command: Bytes,
     ) -> Result<Bytes, String> {
         let (_, conditions) = command::decode_header(&command, self.allowed_level)
             .map_err(|error| error.to_string())?;
@@ -43,6 +43,13 @@ impl ProposalRules {
         if command::command_bytes(&command).is_none() {
             // The write closes a session.
             return if schema.has_sessions { Ok(command) } else { Err(NO_SESSIONS.to_owned()) };
+        }
+        if cluster.library_level < LibraryLevel::FINGERPRINTS && conditions.session.is_some() {
+            if conditions.key_limits.is_some() {
+                return Err("idempotency keys are new".to_owned());
+            }
+            let known = Conditions { fingerprint: None, owner: None, ..conditions };
+            command = command::with_conditions(&command, known);
         }
         if *level == 0 || *level >= shared.machine_type.feature_level {
             return Ok(command);

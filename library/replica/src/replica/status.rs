@@ -221,6 +221,16 @@ impl Replica {
         self.slot.cluster().level
     }
 
+    /// The cluster's library level, as of the last applied entry.
+    pub fn library_level(&self) -> crate::LibraryLevel {
+        self.slot.cluster().library_level
+    }
+
+    /// The space that the remembered idempotency keys take; `None` while a worker has the state.
+    pub fn key_usage(&self) -> Option<crate::KeyUsage> {
+        self.slot.state().map(|state| state.sessions.key_usage())
+    }
+
     // ---- Storage --------------------------------------------------------------------------------
 
     /// The size of the state as a percentage of the quota; `None` if there is no quota.

@@ -76,11 +76,11 @@ impl<D: Disk> Restore<D> {
     /// loaded by this release.
     pub fn load(self, snapshot: Snapshot) -> Result<Replay<D>, RecoveryError> {
         let Restore { mut checkpoints, mut state, level, .. } = self;
-        let loaded = checkpoints.load_incoming(&mut state);
+        let loaded = checkpoints.load_incoming(&mut state, snapshot.last_included.index);
         let release = Release::new(state.machine_type(), level);
         // Checked first, because an incompatible release best explains why the checkpoint does not
         // load.
-        release.check(state.cluster.level, &state.cluster.schema)?;
+        release.check(state.cluster.level, state.cluster.library_level, &state.cluster.schema)?;
         loaded?;
         if state.applied_index != snapshot.last_included.index {
             return Err(RecoveryError::Mismatch(

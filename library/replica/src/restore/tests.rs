@@ -12,7 +12,12 @@ use crate::test_machine::Text;
 
 fn raise_level(level: u8) -> Entry {
     let proposal = ProposalId { member: NodeId::new(1).unwrap(), incarnation: 1, attempt: 0 };
-    let command = ClusterCommand::RaiseLevel { level, history_id: 1, schema: Schema::default() };
+    let command = ClusterCommand::RaiseLevel {
+        level,
+        library_level: crate::LibraryLevel::FIRST,
+        history_id: 1,
+        schema: Schema::default(),
+    };
     Entry {
         id: EntryId::new(Index(level.into()), Term(1)),
         time: ClusterTime(0),

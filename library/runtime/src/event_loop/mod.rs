@@ -466,6 +466,11 @@ impl EventLoop {
         if metrics.feature_level.set(level.into()) != i64::from(level) && own > 1 {
             tracing::info!(cluster = level, own, "feature level");
         }
+        metrics.library_level.set(self.replica.library_level().0.into());
+        if let Some(usage) = self.replica.key_usage() {
+            metrics.idempotency_keys.set(usage.count as i64);
+            metrics.idempotency_key_bytes.set(usage.bytes() as i64);
+        }
         if let Some(delay_us) =
             self.replica.take_timer_delay_us().filter(|&delay_us| delay_us >= LATE_TIMER_US)
             && self.late_timers.record().is_some()

@@ -41,6 +41,13 @@ pub struct Metrics {
     /// The cluster's feature level (the version of the state machine's behaviour that is in force)
     /// as of the last applied entry; 0 until the first leader has set the level.
     pub feature_level: Gauge,
+    /// The cluster's [library level](crate::Options::max_library_level()), as of the last applied
+    /// entry.
+    pub library_level: Gauge,
+    /// The number of idempotency keys that the cluster remembers.
+    pub idempotency_keys: Gauge,
+    /// The memory that these keys take with their outputs, in bytes.
+    pub idempotency_key_bytes: Gauge,
     /// The number of proposals and membership changes that failed or timed out.
     pub proposals_failed: Counter,
     /// The number of linearizable reads that failed or timed out.
@@ -73,6 +80,9 @@ impl Metrics {
             commit_index: Gauge::default(),
             applied_index: Gauge::default(),
             feature_level: Gauge::default(),
+            library_level: Gauge::default(),
+            idempotency_keys: Gauge::default(),
+            idempotency_key_bytes: Gauge::default(),
             proposals_failed: Counter::default(),
             reads_failed: Counter::default(),
             snapshots_installed: Counter::default(),
@@ -94,6 +104,9 @@ impl Metrics {
         raft.register("commit_index", "The last committed index", all.commit_index);
         raft.register("applied_index", "The last applied index", all.applied_index);
         raft.register("feature_level", "The cluster's feature level", all.feature_level);
+        raft.register("library_level", "The cluster's library level", all.library_level);
+        raft.register("idempotency_keys", "Remembered idempotency keys", all.idempotency_keys);
+        raft.register("idempotency_key_bytes", "Their memory", all.idempotency_key_bytes);
         raft.register("leader_changes", "Leaders that were seen", all.elections.leader_changes);
         raft.register("elections", "Elections that this member has begun", all.elections.campaigns);
         raft.register(

@@ -75,6 +75,7 @@ impl Options {
             disk_reserve_bytes: 16 << 20,
             scrub_interval: Duration::from_hours(6),
             max_feature_level: u8::MAX,
+            max_library_level: u8::MAX,
             imitates_next_release: false,
             steps_down_at_stall: true,
             max_queued_events: 4_096,
@@ -139,8 +140,8 @@ impl Options {
             "snapshot_entries, max_unsaved_bytes and quota_bytes must not be 0",
         )?;
         require(
-            self.max_feature_level > 0 && self.max_handshakes > 0,
-            "max_feature_level and max_handshakes must not be 0",
+            self.max_feature_level > 0 && self.max_library_level > 0 && self.max_handshakes > 0,
+            "max_feature_level, max_library_level and max_handshakes must not be 0",
         )?;
         require(
             (1..=1 << 20).contains(&self.max_queued_events),
@@ -246,6 +247,7 @@ impl Options {
         options.bootstrap_with_majority = self.bootstrap_with_majority;
         options.request_timeout_us = self.request_timeout.as_micros() as u64 + 2 * election_us;
         options.feature_level = FeatureLevel(self.max_feature_level);
+        options.library_level = tenure_replica::LibraryLevel(self.max_library_level);
         options.imitates_next_release = self.imitates_next_release;
         options.max_learners = self.max_learners;
         options.early_commit = self.early_commit;

@@ -167,6 +167,12 @@ settings! {
     /// that this member announces; no limit by default. While any member is limited to the previous
     /// release's level, the cluster's level does not rise, and every member can be rolled back.
     max_feature_level: u8,
+    /// An upper limit on the library level that this member announces; no limit by default. Version
+    /// 0.2 of this library has level 1, and version 0.3 has level 2.
+    ///
+    /// The cluster's library level rises once all members run the same release, and none is limited
+    /// by this option or to an older feature level. No member can go back to an older library then.
+    max_library_level: u8,
     /// Whether the member announces one more peer protocol version and feature level than it has,
     /// so that tests can upgrade to a release that does not exist yet.
     #[doc(hidden)]

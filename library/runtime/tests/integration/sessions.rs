@@ -125,6 +125,7 @@ async fn a_call_whose_earlier_attempt_timed_out_has_an_unknown_outcome() {
     let members = start(&cluster).await;
     let number = leader(&members).await;
     let member = &members[number];
+    propose(member, String::new()).await;
     let session = member.open_session().await.unwrap();
     let stop_between_attempts = async {
         while member.metrics().proposals_failed.get() == 0 {
@@ -161,4 +162,57 @@ fn a_truncated_session_id_is_refused() {
     let text = format!("{:040x}", 0x1234);
     assert_eq!(text.parse::<SessionId>().unwrap().to_string(), text);
     assert!(text[..39].parse::<SessionId>().is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_command_is_refused_without_any_option() {
+    let cluster = Cluster::new(1, 3);
+    let members = start(&cluster).await;
+    let session = members[0].open_session().await.unwrap();
+    let key = IdempotencyKey::new("key");
+    let both = async |member: &Member<Echo>, text: &str| {
+        let by_key = in_time(member.propose_idempotent(key, text.to_owned())).await;
+        let by_session = in_time(member.propose_once(session, 1, text.to_owned())).await;
+        [by_key, by_session].map(|result| result.map(|(count, _)| count))
+    };
+    assert_eq!(both(&members[0], "first").await, [Ok(1), Ok(2)]);
+    let members = start(&cluster).await;
+    assert_eq!(both(&members[1], "other").await.map(failure), [Failure::KeyReused; 2]);
+    assert_eq!(both(&members[2], "first").await, [Ok(1), Ok(2)]);
+
+    let bound = IdempotencyKey::new("bound").for_request("request");
+    for text in ["at noon", "at night"] {
+        let output = in_time(members[0].propose_idempotent(bound, text.to_owned())).await;
+        assert_eq!(output, Ok((3, "at noon".to_owned())));
+    }
+    let of_user = in_time(members[0].propose_idempotent(key.for_user("ann"), "other".into())).await;
+    assert_eq!(of_user, Ok((4, "other".to_owned())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_library_level_rises_with_the_last_member_and_then_refuses_an_older_one() {
+    let cluster = Cluster::new(1, 3);
+    let start_at = async |number, level| {
+        Member::start(cluster.options(number).max_library_level(level), Echo::default()).await
+    };
+    let mut members = Vec::new();
+    for number in 0..3 {
+        members.push(start_at(number, 1).await.unwrap());
+    }
+    let send = async |member: &Member<Echo>, key: &str, text: &str| {
+        let call = member.propose_idempotent(IdempotencyKey::new(key), text.to_owned());
+        in_time(call).await.map(|(count, _)| count)
+    };
+    for number in 0..3 {
+        assert_eq!(send(&members[0], "old", "text").await, Ok(1));
+        assert_eq!(members[0].metrics().library_level.get(), 1);
+        members[usize::from(number)] = start_at(number, u8::MAX).await.unwrap();
+        sleep(Duration::from_secs(10)).await;
+    }
+    assert_eq!(members[0].metrics().library_level.get(), 2);
+    assert_eq!(send(&members[1], "old", "text").await, Ok(1));
+    assert_eq!(send(&members[1], "new", "text").await, Ok(2));
+    assert_eq!(failure(send(&members[2], "new", "other").await), Failure::KeyReused);
+    let error = start_at(0, 1).await.unwrap_err().to_string();
+    assert!(error.contains("the cluster uses library level 2"), "{error}");
 }

@@ -19,6 +19,13 @@ pub(crate) const NO_PASSWORD_USER: &str =
 pub(crate) fn to_status(error: Error) -> Status {
     match error {
         Error::Rejected(rejection) => rejected(rejection),
+        Error::RejectedOnce(rejection, execution) => {
+            let mut status = rejected(rejection);
+            crate::grpc::once::mark(status.metadata_mut(), execution);
+            status
+        }
+        Error::Failed(Failure::KeyReused) => SessionError::Reused.into(),
+        Error::Failed(Failure::TooManyKeys) => SessionError::TooManyKeys.into(),
         Error::Failed(failure) => failed(failure).into(),
         Error::ChangeRefused(refusal) => refused_change(&refusal),
         Error::Auth(AuthError::NotEnabled) => ApiError::AuthNotEnabled.into(),
@@ -95,6 +102,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         Rejection::SessionNotFound => return SessionError::NotFound.into(),
         Rejection::InvalidSerial => return SessionError::Invalid.into(),
         Rejection::SerialTooOld => return SessionError::TooOld.into(),
+        Rejection::SerialReused => return SessionError::Reused.into(),
         Rejection::User(why) => user_error(why),
         // `Unavailable`, because another member can serve the request.
         Rejection::Unreadable(error) => {

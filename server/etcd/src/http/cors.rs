@@ -133,7 +133,11 @@ impl AllowedOrigin {
             headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
             for (name, value) in [
                 (header::ACCESS_CONTROL_ALLOW_METHODS, "POST, GET, OPTIONS, PUT, DELETE"),
-                (header::ACCESS_CONTROL_ALLOW_HEADERS, "accept, content-type, authorization"),
+                (
+                    header::ACCESS_CONTROL_ALLOW_HEADERS,
+                    "accept, content-type, authorization, idempotency-key",
+                ),
+                (header::ACCESS_CONTROL_EXPOSE_HEADERS, "tenure-execution, tenure-revision"),
             ] {
                 headers.insert(name, HeaderValue::from_static(value));
             }

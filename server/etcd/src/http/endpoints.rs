@@ -162,6 +162,10 @@ async fn metrics(
                 public_names,
                 auth_revision,
                 feature_level: service.member().feature_level(),
+                idempotency_keys: (
+                    service.member().metrics().idempotency_keys.get(),
+                    service.member().metrics().idempotency_key_bytes.get(),
+                ),
                 backup: service.member().metrics().backup.clone(),
                 unix_time: service.host().unix_time(),
                 writes,

@@ -28,6 +28,8 @@ pub(crate) struct ScrapeInput {
     pub(crate) public_names: quotas::PublicNames,
     pub(crate) auth_revision: u64,
     pub(crate) feature_level: u8,
+    /// The number of remembered idempotency keys, and their memory in bytes.
+    pub(crate) idempotency_keys: (i64, i64),
     pub(crate) backup: BackupMetrics,
     pub(crate) unix_time: Duration,
     /// The bytes of writes in flight, and their limit.
@@ -47,6 +49,9 @@ pub(super) fn collect(moment: &ScrapeInput, watches: &WatchGauges, local_ranges:
     let mut gauges = Gauges::default();
     gauges.identity(&moment.status);
     gauges.one("tenure_feature_level", moment.feature_level, "The cluster's feature level");
+    let (keys, key_bytes) = moment.idempotency_keys;
+    gauges.one("tenure_idempotency_keys", keys, "The remembered idempotency keys");
+    gauges.one("tenure_idempotency_key_bytes", key_bytes, "The memory of the idempotency keys");
     gauges.consensus(&moment.status);
     gauges.placement(&moment.status.replica);
     gauges.space(moment);

@@ -446,7 +446,8 @@ impl ConnectionServices {
         Box::pin(async { Ok(reply.await?.map(Body::new)) })
     }
 
-    fn respond(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
+    fn respond(&self, reserved: Arc<Reservation>, mut request: Request<Incoming>) -> Call {
+        crate::grpc::once::resolve_path(&mut request);
         let path = request.uri().path();
         let is_call = compat::is_call(request.version(), request.headers());
         let service = if is_call { self.services.find(path) } else { None };

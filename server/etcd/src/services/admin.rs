@@ -37,7 +37,7 @@ impl AdminService {
         &self,
         request: Request<pb::LoadRequest>,
     ) -> Result<Response<pb::LoadResponse>, Status> {
-        let Executed { response: (rows, window), revision } =
+        let Executed { response: (rows, window), revision, .. } =
             self.service_for(&request)?.load().await.map_err(to_status)?;
         Ok(Response::new(pb::LoadResponse {
             header: Some(self.handle.header(revision)),
@@ -61,7 +61,7 @@ impl AdminService {
         request: Request<pb::HoldersRequest>,
     ) -> Result<Response<pb::HoldersResponse>, Status> {
         let service = self.service_for(&request)?;
-        let Executed { response: (held, count), revision } =
+        let Executed { response: (held, count), revision, .. } =
             service.held_keys(request.into_inner().name).await.map_err(to_status)?;
         let holders = held.into_iter().map(holder).collect();
         let header = Some(self.handle.header(revision));

@@ -19,7 +19,7 @@ use crate::convert::{
     rejected, to_status,
 };
 use crate::grpc::chunked_body::LargeResponse;
-use crate::grpc::session;
+use crate::grpc::once::{self, confirm};
 use crate::grpc::undecoded::UndecodedTxn;
 use crate::handle::{Executed, Handle};
 use crate::services::range_chunks::{ChunkStream, RangeChunks};
@@ -165,13 +165,14 @@ impl KvService {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         self.handle.admit(&request)?;
-        let serial = session::serial(&request)?;
+        let once = once::parse(&request)?;
         let service = self.for_request(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
-        let Executed { response, responder, .. } =
-            service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
-        Ok(Response::new(responder.put(self.load_executed(response).await?)))
+        let Executed { response, responder, execution, .. } =
+            service.handle.execute_once(request.into_store(), size_bytes, once).await?;
+        let response = self.load_executed(response).await;
+        confirm(response.map(|it| Response::new(responder.put(it))), execution)
     }
 
     pub(crate) async fn delete_range(
@@ -179,17 +180,21 @@ impl KvService {
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         self.handle.admit(&request)?;
-        let serial = session::serial(&request)?;
+        let once = once::parse(&request)?;
         let service = self.for_request(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
-        let Executed { response, responder, .. } =
-            service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
+        let Executed { response, responder, execution, .. } =
+            service.handle.execute_once(request.into_store(), size_bytes, once).await?;
         if response.size_bytes() <= MAX_INLINE_READ.bytes {
-            return Ok(Response::new(responder.delete_range(self.load_executed(response).await?)));
+            let response = self.load_executed(response).await;
+            return confirm(
+                response.map(|it| Response::new(responder.delete_range(it))),
+                execution,
+            );
         }
-        Box::pin(self.respond_in_chunks(0, move |_| Chunks::delete_range(responder, response)))
-            .await
+        let chunks = move |_: &dyn Fn() -> bool| Chunks::delete_range(responder, response);
+        confirm(Box::pin(self.respond_in_chunks(0, chunks)).await, execution)
     }
 
     pub(crate) async fn txn(
@@ -197,7 +202,7 @@ impl KvService {
         request: Request<UndecodedTxn>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
         self.handle.admit(&request)?;
-        let serial = session::serial(&request)?;
+        let once = once::parse(&request)?;
         let service = self.for_request(&request);
         let request = request.into_inner();
         let (request, size_bytes) = if request.has_few_operations() {
@@ -205,20 +210,19 @@ impl KvService {
         } else {
             Box::pin(self.decode_large_txn(request)).await?
         };
-        if request.is_read_only() && serial.is_none() {
+        if request.is_read_only() && once.is_none() {
             return service.read_txn(request).await;
         }
-        let Executed { response, responder, .. } =
-            service.handle.execute_once(request, size_bytes, serial).await?;
+        let Executed { response, responder, execution, .. } =
+            service.handle.execute_once(request, size_bytes, once).await?;
         if response.size_bytes() <= MAX_INLINE_READ.bytes {
-            return Ok(Response::new(responder.txn(self.load_executed(response).await?)));
+            let response = self.load_executed(response).await;
+            return confirm(response.map(|it| Response::new(responder.txn(it))), execution);
         }
         // The size of deferred reads is unknown, so several of them count as a long read.
         let cost_bytes = if count_deferred(&response) > 1 { u64::MAX } else { 0 };
-        Box::pin(self.respond_in_chunks(cost_bytes, move |is_over| {
-            Chunks::txn(responder, response, is_over)
-        }))
-        .await
+        let chunks = move |is_over: &dyn Fn() -> bool| Chunks::txn(responder, response, is_over);
+        confirm(Box::pin(self.respond_in_chunks(cost_bytes, chunks)).await, execution)
     }
 
     pub(crate) async fn compact(

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::auth::Credentials;
 use crate::convert::to_status;
 use crate::grpc::cancellation::refuse_stream;
-use crate::grpc::session;
+use crate::grpc::once::{self, confirm};
 use crate::handle::Handle;
 use crate::methods::KEEP_ALIVE;
 use crate::services::lists;
@@ -44,13 +44,14 @@ impl LeaseService {
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
         self.handle.admit(&request)?;
-        let serial = session::serial(&request)?;
+        let once = once::parse(&request)?;
         let handle = self.handle.for_request(&request);
         let pb::LeaseGrantRequest { ttl, id } = request.into_inner();
-        let granted = handle.service.grant(id, ttl, serial).await.map_err(to_status)?;
+        let granted = handle.service.grant(id, ttl, once).await.map_err(to_status)?;
         let (id, ttl) = granted.response;
         let header = Some(handle.header(granted.revision));
-        Ok(Response::new(pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
+        let response = pb::LeaseGrantResponse { header, id, ttl, error: String::new() };
+        confirm(Ok(Response::new(response)), granted.execution)
     }
 
     pub(crate) async fn lease_revoke(
@@ -58,10 +59,11 @@ impl LeaseService {
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
         self.handle.admit(&request)?;
-        let serial = session::serial(&request)?;
+        let once = once::parse(&request)?;
         let revoke = LeaseCommand::Revoke { id: request.get_ref().id };
-        let revoked = self.handle.for_request(&request).execute_once(revoke, 0, serial).await?;
-        Ok(Response::new(pb::LeaseRevokeResponse { header: Some(revoked.header()) }))
+        let revoked = self.handle.for_request(&request).execute_once(revoke, 0, once).await?;
+        let response = pb::LeaseRevokeResponse { header: Some(revoked.header()) };
+        confirm(Ok(Response::new(response)), revoked.execution)
     }
 
     pub(crate) async fn lease_keep_alive(

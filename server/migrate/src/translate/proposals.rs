@@ -145,6 +145,7 @@ fn request(command: Command) -> Option<Request> {
         Command::Leases(_)
         | Command::Cluster(_)
         | Command::Sessions(_)
+        | Command::Keyed(_)
         | Command::AsUser(_)
         | Command::Quotas(_)
         | Command::Znodes(_) => return None,

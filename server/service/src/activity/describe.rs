@@ -42,6 +42,7 @@ impl Record {
             | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
             | Command::Znodes(_)
             | Command::Sessions(_)
+            | Command::Keyed(_)
             | Command::AsUser(_) => {}
         }
     }

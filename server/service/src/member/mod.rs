@@ -3,6 +3,7 @@
 
 pub(crate) mod compaction_hashes;
 pub(crate) mod fitness;
+pub(crate) mod key_space;
 pub(crate) mod lease_ids;
 pub(crate) mod no_space_alarm;
 pub(crate) mod published_state;

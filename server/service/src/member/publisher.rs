@@ -13,6 +13,7 @@ use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::write_rates::WriteRates;
 use crate::admission::write_window::DelayReporter;
 use crate::member::compaction_hashes::CompactionHashes;
+use crate::member::key_space::KeySpace;
 use crate::member::no_space_alarm::SpaceWarning;
 use crate::member::published_state::PublishedState;
 use crate::member::tree_feed::TreeFeed;
@@ -34,6 +35,7 @@ pub(crate) struct Publisher {
     delays: DelayReporter,
     rates: Arc<WriteRates>,
     has_long_acls: Arc<AtomicBool>,
+    key_space: Arc<KeySpace>,
     warnings: mpsc::Sender<SpaceWarning>,
     /// The hash of the limits from which `rates` was last set.
     last_limits: u64,
@@ -91,6 +93,7 @@ impl Observer for Publisher {
         self.publish_changes(replica.store(), values.version, dropper);
         self.tree.publish(replica.store().tree());
         self.has_long_acls.store(replica.store().tree().has_long_acls(), Ordering::Relaxed);
+        self.key_space.update(replica.store());
         self.log_storage(replica.store(), values);
         let lost = if replica.is_repair_overdue() { values.damaged } else { 0 };
         self.lost_values.send_if_modified(|count| std::mem::replace(count, lost) != lost);
@@ -126,6 +129,7 @@ impl Publisher {
         delays: DelayReporter,
         rates: Arc<WriteRates>,
         has_long_acls: Arc<AtomicBool>,
+        key_space: Arc<KeySpace>,
         warnings: mpsc::Sender<SpaceWarning>,
     ) -> Publisher {
         Publisher {
@@ -140,6 +144,7 @@ impl Publisher {
             delays,
             rates,
             has_long_acls,
+            key_space,
             warnings,
             last_limits: 0,
             last_quota: QuotaUse::Low,

@@ -123,7 +123,7 @@ async fn propose_to_each_leader(member: &Member<Kv>, batch: Proposal) -> Result<
     let mut attempts = FuturesUnordered::new();
     loop {
         let term = leadership.borrow_and_update().term;
-        attempts.push(member.propose_guarded(batch.clone(), None));
+        attempts.push(member.propose_guarded(batch.clone(), None, None));
         let has_new_leader = |it: &Leadership| it.term > term && it.leader_id.is_some();
         tokio::select! {
             biased;
@@ -156,5 +156,6 @@ async fn forward(
         revision,
         time_us: 0,
         work: Work::default(),
+        execution: None,
     }))
 }

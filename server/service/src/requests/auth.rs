@@ -122,7 +122,7 @@ impl Service {
             }
             .sign(&secret)
         };
-        Ok(Executed { response: token, revision: now.state.revision() })
+        Ok(Executed::new(token, now.state.revision()))
     }
 
     /// Returns the caller that `token` identifies, or `None` if authentication is disabled.

@@ -90,7 +90,7 @@ impl Service {
                 rows.iter_mut().for_each(hide_znodes);
             }
             rows.sort_by(|a, b| (&a.origin, &a.prefix).cmp(&(&b.origin, &b.prefix)));
-            Executed { response: (rows, window), revision: state.map_or(0, |it| it.revision()) }
+            Executed::new((rows, window), state.map_or(0, |it| it.revision()))
         });
         Ok(report.await?)
     }
@@ -126,7 +126,7 @@ impl Service {
         for key in &mut held {
             key.holder = self.holder(key.owner);
         }
-        Ok(Executed { response: (held, count), revision })
+        Ok(Executed::new((held, count), revision))
     }
 
     /// Closes the connections from `address` to this member, and returns their number.
@@ -179,7 +179,7 @@ impl Service {
         drop(state);
         let Executed { revision, .. } = self.execute(TreeCommand::EndSession(id), 0).await?;
         note(|record| record.is_applied = exists);
-        Ok(Executed { response: exists, revision })
+        Ok(Executed::new(exists, revision))
     }
 }
 

@@ -1,14 +1,14 @@
 //! Granting and renewing leases.
 
-use tenure_kv::KeptAlive;
+use tenure_kv::{KeptAlive, Once};
 use tenure_replica::Failure;
-use tenure_store::{LeaseCommand, LeaseResponse, Rejection};
+use tenure_store::{Command, LeaseCommand, LeaseResponse, Rejection};
 use tokio::sync::oneshot;
 
 use crate::admission::memory_budget;
 use crate::error::Error;
 use crate::member::renewals::Renewal;
-use crate::service::{Executed, Serial, Service};
+use crate::service::{Executed, Service};
 
 impl Service {
     /// Grants a lease, and returns its id and its TTL in seconds.
@@ -19,23 +19,25 @@ impl Service {
         &self,
         id: i64,
         ttl_s: i64,
-        serial: Option<Serial>,
+        once: Option<Once>,
     ) -> Result<Executed<(i64, i64)>, Error> {
+        // Each attempt has its own id, and the members may have different minimums.
+        let requested = Command::Leases(LeaseCommand::Grant { id, ttl_s });
+        let once = once.map(|once| (once, requested.fingerprint()));
         let ttl_s = ttl_s.max(self.shared.min_lease_ttl_s);
-        let Executed { response, revision } = loop {
+        let Executed { response, revision, execution } = loop {
             let chosen = if id == 0 { self.shared.lease_ids.next() } else { id };
-            match self.execute_once(LeaseCommand::Grant { id: chosen, ttl_s }, 0, serial).await {
-                // A session would only repeat the rejection that it has kept.
-                Err(Error::Rejected(Rejection::LeaseExists)) if id == 0 && serial.is_none() => {}
+            let grant = Command::Leases(LeaseCommand::Grant { id: chosen, ttl_s });
+            match self.execute_command::<LeaseCommand>(grant, 0, once).await {
+                Err(Error::Rejected(Rejection::LeaseExists)) if id == 0 => {}
                 result => break result?,
             }
         };
-        // Use the id in the response, because a retry within a session gets the id of the first
-        // attempt.
+        // Use the id in the response, because a retry gets the id of the first attempt.
         let LeaseResponse::Granted { id, ttl_s } = response else {
             return Err(Rejection::InvalidSerial.into());
         };
-        Ok(Executed { response: (id, ttl_s), revision })
+        Ok(Executed { response: (id, ttl_s), revision, execution })
     }
 
     /// Queues the renewal of a lease, and returns a receiver for the result. The caller must have

@@ -1,14 +1,14 @@
 //! The path of a write through the service: validation, authorization, admission control and the
 //! proposal. `docs/internals/design/admission.md` explains the order.
 
+use std::num::NonZeroU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use tenure_kv::{KvReplica, Owner, Proposal, Written};
-use tenure_replica::Failure;
+use tenure_kv::{KvReplica, Once, Owner, Proposal, Written};
+use tenure_replica::{Conditions, Failure};
 use tenure_store::znodes::{MAX_CHECKED_ACL_BYTES, TreeCommand};
 use tenure_store::{
-    Caller, CallerCommand, Command, Cost, LeaseResponse, Operation, Rejection, Response,
-    SessionCommand, Snapshot,
+    Caller, CallerCommand, Command, Cost, LeaseResponse, Operation, Rejection, Response, Snapshot,
 };
 use tokio::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use crate::admission::write_admission::{SMALL_BYTES, permit_bytes};
 use crate::admission::write_rates::{Bill, Payer};
 use crate::error::Error;
 use crate::member::value_reader::ValueReader;
-use crate::service::{Executed, Serial, Service};
+use crate::service::{Executed, Service};
 
 /// Maximum number of keys that are examined inline when a command is checked, before it is
 /// proposed, for values that cannot be read from disk. A command that touches more keys is checked
@@ -32,6 +32,8 @@ const MAX_VALUE_BYTES: u64 = 32 << 20;
 /// A validated write that awaits its admission.
 struct Checked {
     proposal: Proposal,
+    /// The idempotency key of the write, if it has one.
+    conditions: Option<Box<Conditions>>,
     cost: Cost,
     /// The write's charges to rates; `None` if no rate applies.
     bill: Option<Box<Bill>>,
@@ -57,31 +59,42 @@ impl Service {
         self.execute_once(request, size_bytes, None)
     }
 
-    /// Executes a request like [`Self::execute`]. A request with a `serial` is executed only once,
-    /// no matter how often it is retried.
+    /// Executes a request like [`Self::execute`]. With `once`, it is executed only once, no
+    /// matter how often it is retried.
     ///
     /// # Errors
     ///
-    /// The same as for [`Self::execute`].
+    /// The same as for [`Self::execute`], and [`Error::RejectedOnce`].
     pub fn execute_once<R: Operation>(
         &self,
         request: R,
         size_bytes: usize,
-        serial: Option<Serial>,
+        once: Option<Once>,
+    ) -> impl Future<Output = Result<Executed<R::Output>, Error>> {
+        let command: Command = request.into();
+        let once = once.map(|once| (once, command.fingerprint()));
+        self.execute_command::<R>(command, size_bytes, once)
+    }
+
+    /// Executes the command of a request of the type `R`. `once` has the request's fingerprint.
+    pub(super) fn execute_command<R: Operation>(
+        &self,
+        command: Command,
+        size_bytes: usize,
+        once: Option<(Once, NonZeroU64)>,
     ) -> impl Future<Output = Result<Executed<R::Output>, Error>> {
         // Check outside the future, which would otherwise have space for each representation of the
         // request.
-        self.propose(
-            self.check(request.into(), size_bytes, serial),
-            |Written { result, revision, .. }| {
-                // If a session reuses a serial number, it gets the response to the first request,
-                // which may be of another type.
-                Ok(Executed {
-                    response: R::output(result?).ok_or(Rejection::InvalidSerial)?,
-                    revision,
-                })
-            },
-        )
+        self.propose(self.check(command, size_bytes, once), |written| {
+            let Written { result, revision, execution, .. } = written;
+            let response = result.map_err(|why| match execution {
+                Some(execution) => Error::RejectedOnce(why, execution),
+                None => Error::Rejected(why),
+            })?;
+            // A response that was kept without a fingerprint may be of another type.
+            let response = R::output(response).ok_or(Rejection::SerialReused)?;
+            Ok(Executed { response, revision, execution })
+        })
     }
 
     /// Replicates a command on znodes at the rate of `payer`, and waits until it is applied. Its
@@ -131,7 +144,7 @@ impl Service {
             if write.cost.depends_on_state() || write.proposal.0.may_read_files() {
                 (permit, arrived) = Box::pin(self.check_state(write, permit, arrived)).await?;
             }
-            let Checked { proposal, cost, mut bill, .. } = checked?;
+            let Checked { proposal, conditions, cost, mut bill, .. } = checked?;
             let admitted = Instant::now();
             note(|record| record.admitted = Some(admitted));
             let session = renewed_session(&proposal.0);
@@ -142,9 +155,9 @@ impl Service {
             });
             let guard: Option<(Box<dyn Send>, _)> = Some((Box::new(permit), admitted - arrived));
             let written = if must_settle {
-                Box::pin(self.replicate_detached(proposal, guard, cost, bill)).await
+                Box::pin(self.replicate_detached(proposal, conditions, guard, cost, bill)).await
             } else {
-                let written = self.shared.member.propose_guarded(proposal, guard).await;
+                let written = self.shared.member.propose_guarded(proposal, conditions, guard).await;
                 written.inspect(|written| self.shared.writes.settle(cost, bill, written.work))
             };
             if matches!(
@@ -227,13 +240,14 @@ impl Service {
     async fn replicate_detached(
         &self,
         proposal: Proposal,
+        conditions: Option<Box<Conditions>>,
         guard: Option<(Box<dyn Send>, Duration)>,
         cost: Cost,
         bill: Option<Box<Bill>>,
     ) -> Result<Written, Failure> {
         let shared = self.shared.clone();
         let replicate = async move {
-            let written = shared.member.propose_guarded(proposal, guard).await;
+            let written = shared.member.propose_guarded(proposal, conditions, guard).await;
             written.inspect(|written| shared.writes.settle(cost, bill, written.work))
         };
         // The task fails only at a shutdown, and the outcome of the write is then unknown.
@@ -260,12 +274,12 @@ impl Service {
         });
     }
 
-    /// Validates a command, wraps it with its session and caller, and prices it.
+    /// Validates a command, wraps it for retries and with its caller, and prices it.
     fn check(
         &self,
         mut command: Command,
         size_bytes: usize,
-        serial: Option<Serial>,
+        once: Option<(Once, NonZeroU64)>,
     ) -> Result<Checked, Error> {
         note(|record| {
             record.describe(&command);
@@ -274,9 +288,11 @@ impl Service {
             record.admitted = None;
             record.executed = None;
         });
-        if let Some(Serial { session, serial }) = serial {
-            command =
-                Command::Sessions(SessionCommand { session, serial, command: Box::new(command) });
+        let mut conditions = None;
+        if let Some((once, fingerprint)) = once {
+            command = once.wrap(command, fingerprint, self.shared.member.feature_level());
+            let limits = self.shared.key_space.limits();
+            conditions = once.conditions(self.caller(), fingerprint, limits).map(Box::new);
         }
         tenure_store::check(&command, &self.shared.limits)?;
         if size_bytes > self.shared.max_request_bytes {
@@ -291,7 +307,7 @@ impl Service {
         };
         // Anonymous clients are denied before their requests are read.
         let seems_denied = payer.is_some() && !self.shared.users.borrow().may_permit(&command);
-        Ok(Checked { seems_denied, ..self.price(command, payer) })
+        Ok(Checked { conditions, seems_denied, ..self.price(command, payer) })
     }
 
     fn price(&self, command: Command, payer: Option<Payer<'_>>) -> Checked {
@@ -299,6 +315,7 @@ impl Service {
             cost: Cost::estimate(&command, None),
             bill: self.shared.write_rates.bill(payer, &command),
             proposal: Proposal(command),
+            conditions: None,
             seems_denied: false,
         }
     }

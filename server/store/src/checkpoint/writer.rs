@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::block::{self, Kind, MAX_PAYLOAD_BYTES};
-use super::part::{FORMAT_VERSION, Footer, ItemCounts, MAGIC};
+use super::part::{CONVERTED_SESSIONS_VERSION, FORMAT_VERSION, Footer, ItemCounts, MAGIC};
 use crate::table::Items;
 use crate::wire::{put_signed, put_varint};
 use crate::{Cursor, Snapshot};
@@ -85,7 +85,8 @@ impl Writer {
     fn header(&mut self) -> Bytes {
         let mut payload = Vec::new();
         payload.extend_from_slice(MAGIC);
-        payload.push(FORMAT_VERSION);
+        let is_converted = self.snapshot.state().tables.sessions.has_converted();
+        payload.push(if is_converted { CONVERTED_SESSIONS_VERSION } else { FORMAT_VERSION });
         put_signed(self.since.revision, &mut payload);
         put_varint(self.snapshot.applied_index(), &mut payload);
         put_signed(self.snapshot.revision(), &mut payload);

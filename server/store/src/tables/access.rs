@@ -95,7 +95,7 @@ impl Tables {
         };
         let is_on_keys = match command {
             Command::Sessions(once) => is_on_keys(&once.command) || self.has_keys(once.session),
-            command => is_on_keys(command),
+            command => is_on_keys(command.repeated().unwrap_or(command)),
         };
         self.authorize(caller, is_on_keys, |authorizer| authorizer.command(command))?;
         // Only the owner may use a session, and this holds for `root` too. Otherwise a user could
@@ -190,10 +190,7 @@ impl Users {
         if !self.is_enabled() || needs_no_permission(command) {
             return true;
         }
-        let is_on_keys = match command {
-            Command::Sessions(once) => matches!(*once.command, Command::Keys(_)),
-            command => matches!(command, Command::Keys(_)),
-        };
+        let is_on_keys = matches!(command.repeated().unwrap_or(command), Command::Keys(_));
         caller.is_some_and(|caller| self.allows(caller, is_on_keys, |it| it.command(command)))
     }
 
@@ -256,7 +253,9 @@ impl Authorizer<'_> {
                 self.covers_lease(&self.permissions.writes, *session)?;
                 self.command(command)
             }
-            Command::Leases(_) => Ok(()),
+            Command::Keyed(command) => self.command(command),
+            // `NoSpace` only stands in for a write that is refused unless it is a retry.
+            Command::Leases(_) | Command::Cluster(ClusterCommand::NoSpace) => Ok(()),
             Command::Keys(KeyCommand::Compact { .. })
             | Command::Users(_)
             | Command::Znodes(_)

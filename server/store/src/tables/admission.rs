@@ -11,7 +11,7 @@ impl Alarms {
     /// space is reported before corruption.
     pub(super) fn admit(&self, command: &Command) -> Result<(), Rejection> {
         let has = |kind| self.iter().any(|alarm| alarm.kind == kind);
-        if *command == Command::Cluster(ClusterCommand::NoSpace) {
+        if *command.repeated().unwrap_or(command) == Command::Cluster(ClusterCommand::NoSpace) {
             Err(Rejection::NoSpace)
         } else if self.iter().len() == 0 {
             Ok(())
@@ -34,15 +34,12 @@ impl Command {
     /// that need space fail.
     #[must_use]
     pub fn without_space(&self) -> Option<Command> {
+        let no_space = || Box::new(Command::Cluster(ClusterCommand::NoSpace));
         match self {
-            Command::Sessions(SessionCommand { session, serial, .. }) => {
-                let command = Box::new(Command::Cluster(ClusterCommand::NoSpace));
-                Some(Command::Sessions(SessionCommand {
-                    session: *session,
-                    serial: *serial,
-                    command,
-                }))
+            Command::Sessions(once) => {
+                Some(Command::Sessions(SessionCommand { command: no_space(), ..*once }))
             }
+            Command::Keyed(_) => Some(Command::Keyed(no_space())),
             Command::AsUser(CallerCommand { caller, command }) => {
                 let command = Box::new(command.without_space()?);
                 Some(Command::AsUser(CallerCommand { caller: caller.clone(), command }))
@@ -69,6 +66,7 @@ impl Command {
             | Command::Users(_) => false,
             Command::Znodes(command) => command.needs_space(),
             Command::Sessions(SessionCommand { command, .. })
+            | Command::Keyed(command)
             | Command::AsUser(CallerCommand { command, .. }) => command.needs_space(),
         }
     }
@@ -84,6 +82,7 @@ impl Command {
             | Command::Users(_)
             | Command::Znodes(_) => false,
             Command::Sessions(SessionCommand { command, .. })
+            | Command::Keyed(command)
             | Command::AsUser(CallerCommand { command, .. }) => command.is_write(),
         }
     }
@@ -117,7 +116,12 @@ mod tests {
     }
 
     fn once(serial: u64, command: Command) -> Command {
-        Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) })
+        Command::Sessions(SessionCommand {
+            session: 7,
+            serial,
+            check: None,
+            command: Box::new(command),
+        })
     }
 
     /// Applies the commands in order, and returns the rejection of each. Also checks that each

@@ -43,8 +43,8 @@ use self::users::command::UserCommand;
 use self::users::rejection::UserRejection;
 use self::znodes::{Tree, TreeCommand};
 use crate::hash::Hasher;
-use crate::table::{Applying, Responses, Table};
-use crate::wire::{DecodeError, Reader, put_signed, put_varint};
+use crate::table::{Applying, Table};
+use crate::wire::{DecodeError, Reader};
 use crate::{AlarmKind, HasValues, Rejection, StoredValue, Value, ValueError};
 
 // A table's number is the prefix of its commands and of its items in a checkpoint.
@@ -58,6 +58,8 @@ const USERS: u8 = 5;
 const CALLER: u8 = 6;
 const ZNODES: u8 = 7;
 const QUOTAS: u8 = 8;
+/// The tag of an encoded command that is wrapped because it has an idempotency key.
+const KEYED: u8 = 9;
 
 /// All tables of the state.
 #[derive(Debug, Clone, Default)]
@@ -191,6 +193,7 @@ impl Tables {
                 self.apply_to_leases(caller, command, applying).map(Response::Leases)
             }
             Command::Sessions(command) => self.apply_once(caller, command, applying),
+            Command::Keyed(command) => self.apply_keyed(caller, command, applying),
             Command::Users(command) => {
                 self.users.apply(command).map_err(Rejection::User)?;
                 if let Some(Caller::Etcd { .. }) = caller {
@@ -242,47 +245,6 @@ impl Tables {
         if self.quotas.has_prefixes() {
             self.quotas.set_usage(self.quotas.usage_after(&self.keys, revision));
         }
-    }
-
-    /// Executes a write exactly once for its session and serial number. A retry gets the response
-    /// that was kept from the first execution.
-    fn apply_once(
-        &mut self,
-        caller: Option<&Caller>,
-        once: &SessionCommand,
-        applying: &mut Applying,
-    ) -> Result<Response, Rejection> {
-        let SessionCommand { session, serial, command } = once;
-        if self.leases.get(*session).ok_or(Rejection::SessionNotFound)?.is_restored() {
-            return Err(Rejection::SerialTooOld);
-        }
-        let is_over_quota = applying.space_bytes.is_none();
-        if let Some((revision, response)) =
-            self.sessions.response_to(*session, *serial, is_over_quota)?
-        {
-            if let Ok(Response::Keys(response)) = &response {
-                self.permit_kept_response(caller, response)?;
-            }
-            applying.done_at = Some(revision);
-            return response;
-        }
-        self.cluster.alarms().admit(command)?;
-        // A write shows that its client is alive, so it renews the session.
-        self.leases.renew(&[*session], applying.time_us);
-        // All members keep the response, so all must build it, whether a client waits or not.
-        let wanted = std::mem::replace(&mut applying.responses, Responses::Small);
-        let mut result = self.apply(caller, command, applying);
-        match &mut result {
-            Ok(response) => sessions::response::load(response, &self.keys.values)?,
-            Err(Rejection::Unreadable(_)) => return result,
-            Err(_) => {}
-        }
-        // The write may have revoked its own session. A rejection for lack of space is not kept, so
-        // that the write can be retried when there is space.
-        if self.leases.contains(*session) && !matches!(result, Err(Rejection::NoSpace)) {
-            self.sessions.keep(*session, *serial, self.keys.revision(), &result);
-        }
-        if wanted == Responses::All { Ok(result?.settled()?) } else { result }
     }
 
     /// Applies a lease command. Ending a lease also deletes its keys, and the responses kept for
@@ -337,7 +299,8 @@ impl Tables {
     /// Whether ending these leases, with their keys, takes more work than deleting `keys` small
     /// keys.
     fn is_ending_heavy(&self, leases: &[i64], keys: usize) -> bool {
-        let mut work = leases.len().saturating_sub(1);
+        let responses = leases.iter().map(|&lease| self.sessions.item_count_of(lease) as usize);
+        let mut work = leases.len().saturating_sub(1) + responses.sum::<usize>();
         work > keys
             || leases.iter().flat_map(|&lease| self.keys.leased_keys(lease)).any(|key| {
                 work += 1 + key.len() / BYTES_PER_KEY;
@@ -360,7 +323,9 @@ impl Tables {
             | Command::Users(_) => false,
             Command::Quotas(command) => matches!(command, QuotaCommand::SetQuota(..)),
             Command::Znodes(command) => self.tree.is_heavy(command, keys),
-            Command::Sessions(SessionCommand { command, .. }) => self.is_heavy(command, keys, true),
+            Command::Sessions(SessionCommand { command, .. }) | Command::Keyed(command) => {
+                self.is_heavy(command, keys, true)
+            }
             Command::AsUser(CallerCommand { command, .. }) => {
                 self.is_heavy(command, keys, keeps_response)
             }
@@ -380,6 +345,9 @@ pub enum Command {
     /// A command wrapped with a session and a serial number, so that it is executed exactly once.
     /// The response is that of the wrapped command.
     Sessions(SessionCommand),
+    /// A command whose entry has an idempotency key. Its response is that of the wrapped command,
+    /// and is [encoded for retries](crate::Store::take_kept_response).
+    Keyed(Box<Command>),
     /// A command on users and roles.
     Users(UserCommand),
     /// A command wrapped with the identity of its caller. The response is that of the wrapped
@@ -447,6 +415,8 @@ pub fn check(command: &Command, limits: &Limits) -> Result<(), Rejection> {
             command.check()?;
             check(&command.command, limits)
         }
+        Command::Keyed(command) if command.is_repeatable() => check(command, limits),
+        Command::Keyed(_) => Err(Rejection::InvalidSerial),
         Command::Users(command) => command.check().map_err(Rejection::User),
         Command::AsUser(CallerCommand { command, .. })
             if matches!(**command, Command::AsUser(_)) =>
@@ -469,7 +439,7 @@ const FORMAT_VERSION: u8 = 2;
 /// command = version:u8 table:u8 kind:u8 body
 ///           version: 2
 ///           table: 1 cluster, 2 keys, 3 leases, 4 sessions, 5 users, 7 znodes, 8 quotas;
-///                  or 6 and a caller
+///                  or 6 and a caller; or 9 and a command with an idempotency key
 /// ```
 ///
 /// Each table defines its own kinds and bodies (`cluster`, `keys::codec`, `leases`).
@@ -498,10 +468,13 @@ impl Command {
                 out.push(LEASES);
                 command.encode(out);
             }
-            Command::Sessions(SessionCommand { session, serial, command }) => {
+            Command::Sessions(once) => {
                 out.push(SESSIONS);
-                put_signed(*session, out);
-                put_varint(*serial, out);
+                once.encode_head(out);
+                once.command.encode_unversioned(out);
+            }
+            Command::Keyed(command) => {
+                out.push(KEYED);
                 command.encode_unversioned(out);
             }
             Command::Users(command) => {
@@ -541,26 +514,24 @@ impl Command {
             CALLER => {
                 let caller = Caller::decode(&mut reader)?;
                 let table = reader.byte("table")?;
-                let command = Box::new(Self::decode_of_session(table, &mut reader)?);
+                let command = Box::new(Self::decode_once(table, &mut reader)?);
                 Command::AsUser(CallerCommand { caller, command })
             }
-            table => Self::decode_of_session(table, &mut reader)?,
+            table => Self::decode_once(table, &mut reader)?,
         };
         reader.finish()?;
         Ok(command)
     }
 
-    /// Decodes a command that may be wrapped in a `SessionCommand`, for exactly-once execution.
-    /// Nested wrappers are an error.
-    fn decode_of_session(table: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        if table != SESSIONS {
-            return Self::decode_of(table, reader);
+    /// Decodes a command that may be wrapped for exactly-once execution. Nested wrappers are an
+    /// error.
+    fn decode_once(table: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let wrapped = |reader: &mut Reader<'_>| Self::decode_of(reader.byte("table")?, reader);
+        match table {
+            SESSIONS => SessionCommand::decode(reader, wrapped).map(Command::Sessions),
+            KEYED => Ok(Command::Keyed(Box::new(wrapped(reader)?))),
+            table => Self::decode_of(table, reader),
         }
-        let session = reader.signed()?;
-        let serial = reader.varint()?;
-        let table = reader.byte("table")?;
-        let command = Box::new(Self::decode_of(table, reader)?);
-        Ok(Command::Sessions(SessionCommand { session, serial, command }))
     }
 
     fn decode_of(table: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -592,9 +563,7 @@ impl Command {
 
     /// Calls `visit` with each put of the command, in any branch.
     pub fn for_each_put(&self, visit: &mut dyn FnMut(&PutRequest)) {
-        if let Command::Sessions(once) = self.without_caller() {
-            once.command.for_each_put(visit);
-        } else if let Command::Keys(command) = self.without_caller() {
+        if let Command::Keys(command) = self.repeated().unwrap_or(self.without_caller()) {
             command.for_each_put(visit);
         }
     }
@@ -621,11 +590,8 @@ impl Command {
     /// copying or returning them. Returned values count only for an exactly-once write, whose
     /// response is kept for retries.
     fn for_each_use<'a>(&'a self, visit: &mut dyn FnMut(Use<'a>)) {
-        let (command, keeps_response) = match self.without_caller() {
-            Command::Sessions(once) => (&*once.command, true),
-            command => (command, false),
-        };
-        if let Command::Keys(command) = command {
+        let keeps_response = self.repeated().is_some();
+        if let Command::Keys(command) = self.repeated().unwrap_or(self.without_caller()) {
             command.for_each_use(&mut |used| {
                 if keeps_response || !used.is_of_response() {
                     visit(used);

@@ -172,7 +172,7 @@ fn block(kind: u8, number: u64, payload: &[u8]) -> Vec<u8> {
 
 #[test]
 fn an_unknown_format_version_is_reported() {
-    for version in [6, 9] {
+    for version in [6, 10] {
         let header = block(1, 0, &[b"TENURECP", &[version][..]].concat());
         assert_eq!(restore(&header).err(), Some(CheckpointError::UnknownVersion(version)));
     }

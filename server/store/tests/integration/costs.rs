@@ -56,7 +56,12 @@ fn txn(success: Vec<RequestOp>) -> Command {
 }
 
 fn in_session(command: Command) -> Command {
-    Command::Sessions(SessionCommand { session: LEASE, serial: 1, command: Box::new(command) })
+    Command::Sessions(SessionCommand {
+        session: LEASE,
+        serial: 1,
+        check: None,
+        command: Box::new(command),
+    })
 }
 
 /// Generates small transactions with large effects. Each has runs of operations on different keys:

@@ -196,8 +196,12 @@ fn a_session_needs_the_values_of_the_response_that_it_keeps() {
         (Command::txn(TxnRequest { failure: vec![read], ..TxnRequest::default() }), &[4]),
     ] {
         assert!(!command.may_read_files() && store.snapshot().needed_values(&command).is_empty());
-        let once =
-            Command::Sessions(SessionCommand { session: 1, serial: 1, command: Box::new(command) });
+        let once = Command::Sessions(SessionCommand {
+            session: 1,
+            serial: 1,
+            check: None,
+            command: Box::new(command),
+        });
         let needed = store.snapshot().needed_values(&once);
         assert!(once.may_read_files());
         assert_eq!(
@@ -226,7 +230,7 @@ fn a_dry_run_finds_a_value_that_a_transaction_reads_after_its_own_delete() {
     };
     let success = vec![RequestOp::DeleteRange(delete), RequestOp::Range(first)];
     let command = Box::new(Command::txn(TxnRequest { success, ..TxnRequest::default() }));
-    let pop = Command::Sessions(SessionCommand { session: 1, serial: 1, command });
+    let pop = Command::Sessions(SessionCommand { session: 1, serial: 1, check: None, command });
     assert!(
         store.snapshot().needed_values(&pop).is_empty()
             && store.snapshot().unreadable_value(&pop).is_none()

@@ -87,9 +87,12 @@ impl Operations {
     fn command_of(&self, id: OperationId, action: Action) -> Option<Command> {
         let command = action.to_command(id, self.value_bytes)?;
         Some(match self.serials[id.0 as usize] {
-            Some((session, serial)) => {
-                Command::Sessions(SessionCommand { session, serial, command: Box::new(command) })
-            }
+            Some((session, serial)) => Command::Sessions(SessionCommand {
+                session,
+                serial,
+                check: None,
+                command: Box::new(command),
+            }),
             None => command,
         })
     }

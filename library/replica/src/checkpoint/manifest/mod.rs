@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! size  field (integers are little endian)
+//!    1  the library level of the last segment; only in version 8, which is for levels above 1
 //!    8  index of the last included entry
 //!    8  term of that entry
 //!    8  cluster time of that entry, in microseconds
@@ -24,17 +25,21 @@ use bytes::{Buf, BufMut, TryGetError};
 use tenure_disk::{FrameError, SmallFile};
 use tenure_raft::{ClusterTime, EntryId, Index, Snapshot, Term};
 
+use crate::LibraryLevel;
 use crate::checkpoint::files::{DataFile, ListedFile};
 use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
 use crate::log::record::{decode_configuration, encode_configuration};
 use crate::machine::FileId;
 
-const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 7 };
+const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 8 };
+const FORMAT_OF_FIRST_LEVEL: SmallFile = SmallFile { version: 7, ..FORMAT };
 
 /// The contents of a manifest: a checkpoint's metadata and the list of its files.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Manifest {
     pub(crate) snapshot: Snapshot,
+    /// The library level, which determines the layout of the segments.
+    pub(crate) library_level: LibraryLevel,
     /// The checkpoint's segment files, oldest first: a whole state, followed by any increments.
     /// Never empty.
     pub(crate) segments: Vec<Segment>,
@@ -56,7 +61,12 @@ pub(crate) enum ManifestError {
 impl Manifest {
     /// Returns the segments to send to a member whose own checkpoint ends at index `above`. The
     /// last segment is always included, because its header describes the state.
+    ///
+    /// A machine without incremental snapshots, whose cursor is 0, always gets all segments.
     pub(crate) fn segments_above(&self, above: Index) -> &[Segment] {
+        if self.segments.last().is_some_and(|last| last.cursor == 0) {
+            return &self.segments;
+        }
         let held = self.segments.partition_point(|segment| segment.last_included.index <= above);
         &self.segments[held.min(self.segments.len() - 1)..]
     }
@@ -77,7 +87,8 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
+        let is_first_level = self.library_level == LibraryLevel::FIRST;
+        let mut out = Vec::from_iter((!is_first_level).then_some(self.library_level.0));
         put_entry_id(self.snapshot.last_included, &mut out);
         out.put_u64_le(self.snapshot.time.0);
         out.put_u32_le(self.segments.len() as u32);
@@ -95,11 +106,17 @@ impl Manifest {
             out.put_u32_le(file.crc);
         }
         out.extend_from_slice(&encode_configuration(&self.snapshot.configuration));
-        FORMAT.encode(&out)
+        if is_first_level { FORMAT_OF_FIRST_LEVEL } else { FORMAT }.encode(&out)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Manifest, ManifestError> {
-        let mut body = FORMAT.decode(bytes)?;
+        let (library_level, mut body) = if let Ok(body) = FORMAT_OF_FIRST_LEVEL.decode(bytes) {
+            (LibraryLevel::FIRST, body)
+        } else {
+            let (level, body) =
+                FORMAT.decode(bytes)?.split_first().ok_or(ManifestError::Invalid)?;
+            (LibraryLevel(*level), body)
+        };
         let (last_included, time, segments) =
             parse(&mut body).map_err(|_| ManifestError::Invalid)?;
         let files = parse_files(&mut body).map_err(|_| ManifestError::Invalid)?;
@@ -113,7 +130,12 @@ impl Manifest {
         {
             return Err(ManifestError::Invalid);
         }
-        Ok(Manifest { snapshot: Snapshot { last_included, time, configuration }, segments, files })
+        Ok(Manifest {
+            snapshot: Snapshot { last_included, time, configuration },
+            library_level,
+            segments,
+            files,
+        })
     }
 }
 

@@ -37,6 +37,7 @@ fn manifest() -> Manifest {
         })
         .to_vec();
     Manifest {
+        library_level: LibraryLevel::FIRST,
         snapshot: Snapshot { last_included, time: ClusterTime(4_000_001), configuration },
         segments,
         files,
@@ -93,13 +94,13 @@ fn truncated_manifest_with_a_valid_checksum_is_rejected() {
 #[test]
 fn unknown_format_version_is_rejected() {
     let bytes = manifest().encode();
-    for version in [1_u32, 6, 8] {
+    for version in [1_u32, 6, 9] {
         let mut body = bytes[..bytes.len() - 4].to_vec();
         body[8..12].copy_from_slice(&version.to_le_bytes());
         let refused = Manifest::decode(&with_checksum(&body));
         assert_eq!(
             refused,
-            Err(FrameError::UnknownVersion { found: version, supported: 7 }.into())
+            Err(FrameError::UnknownVersion { found: version, supported: 8 }.into())
         );
     }
 }

@@ -312,15 +312,11 @@ impl<D: Disk> CheckpointWorker<D> {
         let newest = self.checkpoints.last().map_or(&[][..], |newest| &newest.segments);
         // The new segment has only the changes since the kept ones, so none of those may be
         // damaged.
-        let kept = if self.is_suspect {
-            0
-        } else {
-            kept_segments(newest, &state.machine, self.max_dead_bytes)
-        };
+        let kept =
+            if self.is_suspect { 0 } else { kept_segments(newest, state, self.max_dead_bytes) };
         let mut segments = newest[..kept].to_vec();
-        let saved = part::save(state, segments.last().map(|last| last.cursor), &mut |block| {
-            self.append(&mut file, block)
-        });
+        let base = segments.last().map(|last| (last.last_included.index, last.cursor));
+        let saved = part::save(state, base, &mut |block| self.append(&mut file, block));
         saved.map_err(|error| match error {
             PartError::Disk(error) => fault("write", path.clone())(error),
             PartError::Machine(error) => CheckpointFault::Save { why: error.to_string() },
@@ -341,7 +337,12 @@ impl<D: Disk> CheckpointWorker<D> {
         let count = segments.len();
         self.publish(
             TEMPORARY_SEGMENT,
-            Manifest { snapshot: snapshot.clone(), segments, files: files.clone() },
+            Manifest {
+                snapshot: snapshot.clone(),
+                library_level: state.cluster.library_level,
+                segments,
+                files: files.clone(),
+            },
         )?;
         self.is_suspect = false;
         self.damaged.clear();
@@ -453,7 +454,9 @@ impl<D: Disk> CheckpointWorker<D> {
                 )));
             }
             let mut reader = SegmentReader::new(&file, found_bytes);
-            reader.load(state).map_err(|error| not_loaded(error, &path))?;
+            reader
+                .load(state, manifest.snapshot.last_included.index)
+                .map_err(|error| not_loaded(error, &path))?;
             if reader.crc != segment.crc || state.applied_index != segment.last_included.index {
                 return Err(damaged("the segment does not match the manifest".into()));
             }

@@ -6,7 +6,7 @@
 //! if it begins with a whole state.
 
 use tenure_disk::{Disk, DiskFile, ForkedDisk, remove_if_exists};
-use tenure_raft::{EntryId, Snapshot};
+use tenure_raft::{EntryId, Index, Snapshot};
 
 use super::{CheckpointWorker, KEPT_CHECKPOINTS, Output};
 use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
@@ -130,8 +130,12 @@ impl<D: Disk> CheckpointWorker<D> {
     }
 
     /// Loads a received, non-incremental checkpoint into `state` without installing it. The next
-    /// checkpoint that is taken inherits its data files.
-    pub(crate) fn load_incoming(&mut self, state: &mut State) -> Result<(), CheckpointFault> {
+    /// checkpoint that is taken inherits its data files. `end` is the checkpoint's last index.
+    pub(crate) fn load_incoming(
+        &mut self,
+        state: &mut State,
+        end: Index,
+    ) -> Result<(), CheckpointFault> {
         let path = self.disk.path_of(INCOMING_FILE);
         let Some(Incoming { files, next: Next::Segments(Output { file, len_bytes, .. }) }) =
             self.incoming.take()
@@ -140,9 +144,10 @@ impl<D: Disk> CheckpointWorker<D> {
         };
         self.open_files(&mut state.machine, &files)?;
         SegmentReader::new(&file, len_bytes)
-            .load(state)
+            .load(state, end)
             .map_err(|error| not_loaded(error, &path))?;
         self.checkpoints.push(Manifest {
+            library_level: state.cluster.library_level,
             snapshot: Snapshot::default(),
             segments: Vec::new(),
             files,
@@ -168,21 +173,20 @@ impl<D: Disk> CheckpointWorker<D> {
         else {
             return Ok(CheckpointDone::Damaged { last_included });
         };
-        let (since, Header { cursor, stamp, .. }) =
+        let (first, Header { cursor, stamp, cluster, .. }) =
             match SegmentReader::new(&file, len_bytes).verify(state.machine_type()) {
-                Ok((since, last)) if last.applied_index == last_included.index => (since, last),
+                Ok((first, last)) if last.applied_index == last_included.index => (first, last),
                 Ok(_) | Err(PartError::Damaged(_)) => {
                     return Ok(CheckpointDone::Damaged { last_included });
                 }
                 Err(error) => return Err(not_loaded(error, &path)),
             };
         // An incremental checkpoint is appended to the segments of this member's newest checkpoint.
-        let own = if since.is_some() { self.checkpoints.last() } else { None };
+        let own = if first.since.is_some() { self.checkpoints.last() } else { None };
         let (mut segments, mut files) =
             own.map(|newest| (newest.segments.clone(), newest.files.clone())).unwrap_or_default();
-        let follows =
-            |since| segments.last().is_some_and(|last| last.cursor >= since) && !self.is_suspect;
-        if segments.len() == MAX_SEGMENTS || !since.is_none_or(follows) {
+        let follows = first.follows(segments.last().filter(|_| !self.is_suspect));
+        if segments.len() == MAX_SEGMENTS || !follows {
             return Ok(CheckpointDone::CannotFollow { last_included });
         }
         files.extend(received);
@@ -194,7 +198,7 @@ impl<D: Disk> CheckpointWorker<D> {
         if state.is_fork {
             self.open_files(&mut state.machine, &files)?;
             SegmentReader::new(&file, len_bytes)
-                .load(state)
+                .load(state, last_included.index)
                 .map_err(|error| not_loaded(error, &path))?;
         }
         file.sync().map_err(fault("sync", path))?;
@@ -205,14 +209,19 @@ impl<D: Disk> CheckpointWorker<D> {
         segments.push(Segment { last_included, cursor, len_bytes, crc });
         self.publish(
             INCOMING_FILE,
-            Manifest { snapshot: snapshot.clone(), segments, files: files.clone() },
+            Manifest {
+                snapshot: snapshot.clone(),
+                library_level: cluster.library_level,
+                segments,
+                files: files.clone(),
+            },
         )?;
         self.received.clear();
         self.is_suspect = false;
         if !state.is_fork {
             self.open_files(&mut state.machine, &files)?;
             let path = self.disk.path_of(&segment_name(last_included));
-            let loaded = SegmentReader::new(&file, len_bytes).load(state);
+            let loaded = SegmentReader::new(&file, len_bytes).load(state, last_included.index);
             // An I/O error must be fatal here, not retried: the machine may be half loaded.
             loaded.map_err(|error| match not_loaded(error, &path) {
                 CheckpointFault::Io { source, .. } => {

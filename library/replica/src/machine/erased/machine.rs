@@ -34,6 +34,11 @@ impl AnyMachine {
         self.machine_type
     }
 
+    /// Whether the machine can save the changes since an earlier snapshot, at least at times.
+    pub(crate) fn has_incremental_snapshots(&self) -> bool {
+        self.cursor() != 0 || self.can_save_changes(0)
+    }
+
     /// Returns the machine as an `M`. Panics if it has another type.
     pub fn downcast_ref<M: StateMachine>(&self) -> &M {
         let machine: &dyn Any = &*self.machine;
@@ -98,6 +103,7 @@ pub trait Machine: Any + Send {
     fn on_timer(&self, now: ClusterTime) -> Option<AnyCommand>;
     fn leader_command(&self, quota_bytes: Option<u64>) -> Option<AnyCommand>;
     fn decode_urgent_output(&self, command: &dyn Command, output: &[u8]) -> Option<AnyOutput>;
+    fn replay(&self, command: &dyn Command, kept: &Bytes) -> Option<AnyOutput>;
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()>;
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
     fn next_timer(&self) -> Option<ClusterTime>;
@@ -197,6 +203,10 @@ impl<M: StateMachine> Machine for Typed<M> {
 
     fn decode_urgent_output(&self, command: &dyn Command, output: &[u8]) -> Option<AnyOutput> {
         Some(AnyOutput::new::<M>(self.0.decode_urgent_output(typed::<M>(command), output)?))
+    }
+
+    fn replay(&self, command: &dyn Command, kept: &Bytes) -> Option<AnyOutput> {
+        Some(AnyOutput::new::<M>(M::REPLAY?(&self.0, typed::<M>(command), kept)))
     }
 
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {

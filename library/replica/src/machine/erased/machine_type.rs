@@ -19,6 +19,8 @@ pub struct MachineType {
     pub has_database: bool,
     /// The limits of [`StateMachine::SESSIONS`]; `None` without sessions.
     pub(crate) session_limits: Option<SessionLimits>,
+    /// Whether the machine sets `StateMachine::REPLAY`.
+    pub(crate) keeps_outputs: bool,
     pub(crate) stops_on_disagreement: bool,
     id: TypeId,
     name: fn() -> String,
@@ -37,6 +39,7 @@ impl MachineType {
                 feature_level: M::FEATURE_LEVEL,
                 has_database: M::HAS_DATABASE,
                 session_limits: if M::SESSIONS.is_enabled() { Some(M::SESSIONS.1) } else { None },
+                keeps_outputs: M::REPLAY.is_some(),
                 stops_on_disagreement: M::STOPS_ON_DISAGREEMENT,
                 id: TypeId::of::<M>(),
                 name: M::name,

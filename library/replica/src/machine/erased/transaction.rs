@@ -26,6 +26,7 @@ impl EntryContext<'_> {
         output: M::Output,
     ) -> Option<AnyOutput> {
         self.effects.collect(&mut context);
+        self.entry.kept_output = context.kept_output;
         if self.entry.is_awaited { Some(AnyOutput::new::<M>(output)) } else { None }
     }
 }

@@ -6,18 +6,30 @@
 //!
 //! An idempotency key is a session with one command. Its client has chosen it, so an unknown key is
 //! always new. A key is therefore never evicted before its time.
+//!
+//! A command's fingerprint is stored with its sequence number or key, so that another command is
+//! not taken for a retry.
 
+mod format;
+mod keys;
 mod table;
 
+use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
+use sha1::{Digest, Sha1};
 use tenure_codec::Codec;
 use tenure_raft::Index;
 
+pub use self::keys::KeyUsage;
 pub(crate) use self::table::{Seen, SessionTable};
 use super::session_limits::{SessionLimits, micros};
+
+/// The memory that an idempotency key takes besides the bytes of its output, with the overhead of
+/// the table and of the allocator. It decides results, so it can change only with a library level.
+pub const KEY_BYTES: u64 = 150;
 
 /// The choice of whether a state machine with the output type `O` has client sessions and
 /// idempotency keys, and their limits: see
@@ -33,7 +45,8 @@ use super::session_limits::{SessionLimits, micros};
 /// level](crate::StateMachine::FEATURE_LEVEL): a release that changes one must raise the level. A
 /// cluster that was created with version 0.1 has no limits and no keys until its level rises.
 ///
-/// Each checkpoint contains 48 bytes for each session and key, and the stored outputs.
+/// Besides its stored output, a key takes 150 bytes of memory and 72 bytes in a checkpoint. A day
+/// of 100 keys a second therefore needs `max_keys(8_640_000)` and 1.3 GB on each member.
 pub struct Sessions<O>(pub(crate) Option<OutputCodec<O>>, pub(crate) SessionLimits);
 
 /// The functions that encode and decode the outputs which sessions store.
@@ -73,7 +86,8 @@ impl<O> Sessions<O> {
     }
 
     /// Sets the maximum number of remembered idempotency keys; 1,048,576 by default. Commands with
-    /// further keys fail with [`Failure::TooManyKeys`](crate::Failure::TooManyKeys).
+    /// further keys fail with [`Failure::TooManyKeys`](crate::Failure::TooManyKeys). So do those of
+    /// a user who has four times as many keys as can still be added.
     #[must_use]
     pub const fn max_keys(mut self, count: u64) -> Self {
         self.1.max_keys = count;
@@ -120,7 +134,7 @@ impl SessionId {
     }
 
     /// Returns the id that stands for the idempotency key with this hash. Its sequence number is a
-    /// fingerprint of the request.
+    /// hash of the request, or 0 if the command's fingerprint is to be compared instead.
     pub fn of_key(hash: u128) -> SessionId {
         SessionId(hash | KEY_BIT)
     }
@@ -134,3 +148,38 @@ impl SessionId {
         (self.0 >> 64) as u64
     }
 }
+
+/// The limits for one idempotency key, which its entry carries. The members of a cluster need not
+/// agree on a setting, and no change of a setting shortens the retention of an existing key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct KeyLimits {
+    /// The cluster time for which the key is remembered, in seconds.
+    pub retention_s: NonZeroU32,
+    /// The [size](KeyUsage::bytes) of all keys at which the key is refused if it is new.
+    pub max_bytes: u64,
+}
+
+/// The identity of a command that is applied at most once: see [`Conditions`](crate::Conditions).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Once {
+    pub(crate) id: SessionId,
+    pub(crate) sequence: u64,
+    pub(crate) fingerprint: Option<NonZeroU64>,
+    pub(crate) owner: Option<NonZeroU64>,
+    pub(crate) key_limits: Option<KeyLimits>,
+}
+
+impl Once {
+    pub(crate) fn new(id: SessionId, sequence: u64) -> Once {
+        Once { id, sequence, fingerprint: None, owner: None, key_limits: None }
+    }
+}
+
+/// Hashes an idempotency key or a request. The result is stored, so no release may change it.
+pub fn stable_hash(bytes: &[u8]) -> u128 {
+    let digest = Sha1::digest(bytes);
+    u128::from_le_bytes(std::array::from_fn(|at| digest[at]))
+}
+
+#[cfg(test)]
+mod tests;

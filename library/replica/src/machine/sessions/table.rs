@@ -1,46 +1,44 @@
 //! The replicated table of sessions and idempotency keys.
-//!
-//! ```text
-//! table = expired_below:8 count:8 (id:16 used_at:8 sequence:8 [time:8] length:8 output)…
-//!         numbers are little endian; a length of 2^64 - 1 means that there is no output;
-//!         the time is present if the cluster has limits
-//! ```
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, Index};
 
-use super::{SessionId, SessionLimits};
+use super::keys::{Key, KeyUsage, Keys};
+use super::{Once, SessionId, SessionLimits};
+use crate::LibraryLevel;
 
 /// The maximum number of sessions. Beyond it, the least recently used session expires.
 const MAX_SESSIONS: usize = 1 << 16;
-const NO_OUTPUT: u64 = u64::MAX;
+/// The maximum number of expired keys that one entry removes. Millions may have expired while the
+/// cluster was idle, and no heartbeat is sent while an entry is applied.
+const MAX_REMOVED_KEYS: usize = 256;
 
-/// The sequence number and output of the last command of each session and key.
+/// The last command of each session, and the command of each key, with their outputs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct SessionTable {
     /// The limits in force; `None` until a feature level has set them.
-    limits: Option<SessionLimits>,
-    by_id: BTreeMap<SessionId, Session>,
+    pub(super) limits: Option<SessionLimits>,
+    pub(super) by_id: BTreeMap<SessionId, Session>,
     /// The ids of the sessions by the index of their last command, in the order of their expiry.
-    sessions: BTreeMap<u64, SessionId>,
-    /// The same for the keys.
-    keys: BTreeMap<u64, SessionId>,
-    /// The stored outputs by the index of their command.
-    outputs: BTreeMap<u64, Bytes>,
-    output_bytes: u64,
+    by_use: BTreeMap<u64, SessionId>,
+    /// The stored outputs of the sessions, by the index of their command.
+    pub(super) outputs: BTreeMap<u64, Bytes>,
+    pub(super) output_bytes: u64,
     /// A log index such that every expired session was opened below it. A session that is not in
     /// the table counts as expired if its id shows that it was opened below this index.
-    expired_below: u64,
+    pub(super) expired_below: u64,
+    pub(super) keys: Keys,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Session {
-    used_at: u64,
-    time: ClusterTime,
-    sequence: u64,
+pub(super) struct Session {
+    pub(super) used_at: u64,
+    pub(super) time: ClusterTime,
+    pub(super) sequence: u64,
+    pub(super) fingerprint: Option<NonZeroU64>,
 }
 
 /// The result of looking up a command in the session table.
@@ -48,16 +46,22 @@ struct Session {
 pub(crate) enum Seen<'a> {
     New,
     /// The command was already applied. The output is `None` if it is not stored.
-    Applied(Option<&'a Bytes>),
+    Applied(Option<&'a [u8]>),
     /// The session has expired, or has moved on to a later command. The command may have been
     /// applied before, and must not be applied now.
     Expired,
-    /// The key was used for a request with another fingerprint.
+    /// The key or the sequence number was used for another request.
     OtherRequest,
-    /// The key is new, and the table has no room for it.
+    /// The key is new, and the table or the owner's share has no room for it.
     Full,
     /// The command has a key, but the cluster has no limits yet.
     KeysUnsupported,
+}
+
+/// Whether two fingerprints prove that their commands differ. A command has none if it was proposed
+/// before [`LibraryLevel::FINGERPRINTS`].
+fn differ(first: Option<NonZeroU64>, second: Option<NonZeroU64>) -> bool {
+    first.zip(second).is_some_and(|(first, second)| first != second)
 }
 
 impl SessionTable {
@@ -67,60 +71,105 @@ impl SessionTable {
 
     /// Whether the table equals a [new](Self::new) one.
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_id.is_empty() && self.expired_below == 0
+        self.by_id.is_empty() && self.keys.oldest().is_none() && self.expired_below == 0
     }
 
-    /// Looks up whether the command with this session id and sequence number was already applied.
-    /// `index` is the index of the entry that carries it now.
-    pub(crate) fn seen(&self, id: SessionId, sequence: u64, index: Index) -> Seen<'_> {
-        match self.by_id.get(&id) {
-            Some(last) if last.sequence == sequence => {
-                Seen::Applied(self.outputs.get(&last.used_at))
+    pub(crate) fn key_usage(&self) -> KeyUsage {
+        self.keys.usage()
+    }
+
+    /// Looks up whether a command was already applied. `index` and `now` are those of the entry
+    /// that carries it now.
+    pub(crate) fn seen(&self, once: &Once, (index, now): (Index, ClusterTime)) -> Seen<'_> {
+        if once.id.is_key() {
+            return self.seen_key(once, now);
+        }
+        match self.by_id.get(&once.id) {
+            Some(last) if last.sequence == once.sequence => {
+                if differ(last.fingerprint, once.fingerprint) {
+                    return Seen::OtherRequest;
+                }
+                Seen::Applied(self.outputs.get(&last.used_at).map(|output| &output[..]))
             }
-            Some(_) if id.is_key() => Seen::OtherRequest,
-            Some(last) if last.sequence < sequence => Seen::New,
-            None if id.is_key() => match self.limits {
-                None => Seen::KeysUnsupported,
-                Some(limits) if self.keys.len() as u64 >= limits.max_keys => Seen::Full,
-                Some(_) => Seen::New,
-            },
+            Some(last) if last.sequence < once.sequence => Seen::New,
             // An id with a future index is forged. If it were accepted, its expiry would make all
             // new sessions look expired too.
-            None if (self.expired_below..index.0).contains(&id.opened_at()) => Seen::New,
+            None if (self.expired_below..index.0).contains(&once.id.opened_at()) => Seen::New,
             Some(_) | None => Seen::Expired,
         }
     }
 
-    /// Records the command at `index` as the last command of its session. Evicts the least recently
-    /// used session, and the oldest outputs, if the table is full.
+    fn seen_key(&self, once: &Once, now: ClusterTime) -> Seen<'_> {
+        let is_same =
+            |key: &Key| key.sequence == once.sequence && !differ(key.fingerprint, once.fingerprint);
+        // Authentication may be switched on or off between two attempts of one request.
+        let is_own = |key: &Key| {
+            key.owner == once.owner || key.owner.and(once.owner).is_none() && is_same(key)
+        };
+        let mut keys = self.keys.with_id(once.id);
+        if let Some(key) = keys.find(|key| is_own(key) && !self.is_expired(key, now)) {
+            let output = key.output.as_deref();
+            return if is_same(key) { Seen::Applied(output) } else { Seen::OtherRequest };
+        }
+        let has_room = match (once.key_limits, self.limits) {
+            (Some(limits), _) => self.keys.has_room(once.owner, limits.max_bytes, KeyUsage::bytes),
+            (None, Some(limits)) => self.keys.has_room(once.owner, limits.max_keys, |it| it.count),
+            (None, None) => return Seen::KeysUnsupported,
+        };
+        if has_room { Seen::New } else { Seen::Full }
+    }
+
+    /// Records the command at `index` as that of its key, or as the last command of its session.
+    /// Evicts the least recently used session, and the oldest outputs, if the table is full.
     pub(crate) fn record(
         &mut self,
-        (id, sequence): (SessionId, u64),
+        once: &Once,
         (index, time): (Index, ClusterTime),
         output: Option<Bytes>,
     ) {
-        // Without limits, checkpoints have no times.
-        let time = if self.limits.is_some() { time } else { ClusterTime(0) };
-        self.insert(id, Session { used_at: index.0, time, sequence }, output);
-        if self.sessions.len() > MAX_SESSIONS
-            && let Some(&oldest) = self.sessions.values().next()
+        let Once { id, sequence, fingerprint, owner, key_limits } = *once;
+        if id.is_key() {
+            let retention_s = key_limits.map(|limits| limits.retention_s);
+            let output = output.as_deref().map(Into::into);
+            let key = Key { id, index, time, sequence, fingerprint, owner, retention_s, output };
+            self.keys.push(key);
+        } else {
+            // Without limits, checkpoints have no times.
+            let time = if self.limits.is_some() { time } else { ClusterTime(0) };
+            self.insert(id, Session { used_at: index.0, time, sequence, fingerprint }, output);
+        }
+        if self.by_use.len() > MAX_SESSIONS
+            && let Some(&oldest) = self.by_use.values().next()
         {
             self.evict(oldest);
         }
-        let max_bytes = self.limits.map_or(u64::MAX, |limits| limits.max_output_bytes);
-        while self.output_bytes > max_bytes
-            && self.outputs.len() > 1
-            && let Some((_, oldest)) = self.outputs.pop_first()
-        {
-            self.output_bytes -= oldest.len() as u64;
+        self.limit_outputs(index);
+    }
+
+    /// Drops the oldest outputs while all are too large together, but not that of `newest`.
+    fn limit_outputs(&mut self, newest: Index) {
+        let Some(SessionLimits { max_output_bytes, .. }) = self.limits else { return };
+        while self.output_bytes + self.keys.usage().output_bytes > max_output_bytes {
+            let of_session = self.outputs.keys().next().map_or(newest, |&index| Index(index));
+            let of_key = self.keys.oldest_output().unwrap_or(newest);
+            if of_key < of_session {
+                self.keys.drop_oldest_output();
+            } else if of_session < newest
+                && let Some((_, oldest)) = self.outputs.pop_first()
+            {
+                self.output_bytes -= oldest.len() as u64;
+            } else {
+                break;
+            }
         }
     }
 
     /// Drops the output of a session, and refuses its further commands. The session stays in the
     /// table: its removal would also expire all older sessions that have had no command yet.
     pub(crate) fn close(&mut self, id: SessionId, index: Index, time: ClusterTime) {
-        if !id.is_key() && self.seen(id, u64::MAX, index) == Seen::New {
-            self.record((id, u64::MAX), (index, time), None);
+        let last = Once::new(id, u64::MAX);
+        if !id.is_key() && self.seen(&last, (index, time)) == Seen::New {
+            self.record(&last, (index, time), None);
         }
     }
 
@@ -131,21 +180,42 @@ impl SessionTable {
         }
     }
 
-    /// Returns a session or a key whose time is over, if there is one.
-    pub(crate) fn first_expired(&self, now: ClusterTime) -> Option<SessionId> {
-        let limits = self.limits?;
-        let first = |by_use: &BTreeMap<u64, SessionId>, expiry_us| {
-            let oldest = *by_use.values().next()?;
-            (now.0.saturating_sub(self.by_id[&oldest].time.0) >= expiry_us).then_some(oldest)
-        };
-        first(&self.sessions, limits.session_expiry_us).or(first(&self.keys, limits.key_expiry_us))
+    /// Whether [`Self::expire`] would remove anything.
+    pub(crate) fn has_expired(&self, now: ClusterTime) -> bool {
+        self.has_expired_key(now) || self.first_expired_session(now).is_some()
     }
 
-    pub(crate) fn evict(&mut self, id: SessionId) {
-        self.remove(id);
-        if !id.is_key() {
-            self.expire_below(Index(id.opened_at() + 1));
+    /// Removes sessions and keys whose time is over. An expired key that remains is not seen.
+    pub(crate) fn expire(&mut self, now: ClusterTime, level: LibraryLevel) {
+        while let Some(expired) = self.first_expired_session(now) {
+            self.evict(expired);
         }
+        let limit = if level < LibraryLevel::FINGERPRINTS { usize::MAX } else { MAX_REMOVED_KEYS };
+        for _ in 0..limit {
+            if !self.has_expired_key(now) {
+                break;
+            }
+            self.keys.remove_oldest();
+        }
+    }
+
+    fn first_expired_session(&self, now: ClusterTime) -> Option<SessionId> {
+        let expiry_us = self.limits?.session_expiry_us;
+        let oldest = *self.by_use.values().next()?;
+        (now.0.saturating_sub(self.by_id[&oldest].time.0) >= expiry_us).then_some(oldest)
+    }
+
+    fn has_expired_key(&self, now: ClusterTime) -> bool {
+        self.keys.usage().count > 0 && self.keys.oldest().is_some_and(|it| self.is_expired(it, now))
+    }
+
+    fn is_expired(&self, key: &Key, now: ClusterTime) -> bool {
+        key.is_expired(now, self.limits.map_or(u64::MAX, |limits| limits.key_expiry_us))
+    }
+
+    fn evict(&mut self, id: SessionId) {
+        self.remove(id);
+        self.expire_below(Index(id.opened_at() + 1));
     }
 
     /// Makes the unknown sessions that were opened below `index` count as expired.
@@ -153,14 +223,10 @@ impl SessionTable {
         self.expired_below = self.expired_below.max(index.0);
     }
 
-    fn by_use(&mut self, id: SessionId) -> &mut BTreeMap<u64, SessionId> {
-        if id.is_key() { &mut self.keys } else { &mut self.sessions }
-    }
-
-    fn insert(&mut self, id: SessionId, session: Session, output: Option<Bytes>) {
+    pub(super) fn insert(&mut self, id: SessionId, session: Session, output: Option<Bytes>) {
         self.remove(id);
         self.by_id.insert(id, session);
-        self.by_use(id).insert(session.used_at, id);
+        self.by_use.insert(session.used_at, id);
         if let Some(output) = output {
             self.output_bytes += output.len() as u64;
             self.outputs.insert(session.used_at, output);
@@ -169,102 +235,7 @@ impl SessionTable {
 
     fn remove(&mut self, id: SessionId) {
         let Some(Session { used_at, .. }) = self.by_id.remove(&id) else { return };
-        self.by_use(id).remove(&used_at);
+        self.by_use.remove(&used_at);
         self.output_bytes -= self.outputs.remove(&used_at).map_or(0, |it| it.len() as u64);
-    }
-
-    pub(crate) fn save(&self, out: &mut dyn Write) -> io::Result<()> {
-        out.write_all(&self.expired_below.to_le_bytes())?;
-        out.write_all(&(self.by_id.len() as u64).to_le_bytes())?;
-        for (id, &Session { used_at, time, sequence }) in &self.by_id {
-            let output = self.outputs.get(&used_at);
-            let length = output.map_or(NO_OUTPUT, |output| output.len() as u64);
-            let head = [id.0 as u64, id.opened_at(), used_at, sequence];
-            for number in head.into_iter().chain(self.limits.map(|_| time.0)).chain([length]) {
-                out.write_all(&number.to_le_bytes())?;
-            }
-            out.write_all(output.map_or(&[], |output| output))?;
-        }
-        Ok(())
-    }
-
-    /// Adds the content of a saved table with the same limits to this new one.
-    pub(crate) fn load(mut self, input: &mut dyn Read) -> io::Result<SessionTable> {
-        fn number(input: &mut dyn Read) -> io::Result<u64> {
-            let mut bytes = [0; 8];
-            input.read_exact(&mut bytes).map(|()| u64::from_le_bytes(bytes))
-        }
-        self.expired_below = number(input)?;
-        for _ in 0..number(input)? {
-            let random = number(input)?;
-            let id = SessionId::new(Index(number(input)?), random);
-            let used_at = number(input)?;
-            let sequence = number(input)?;
-            let time = ClusterTime(if self.limits.is_some() { number(input)? } else { 0 });
-            let length = number(input)?;
-            let mut output = Vec::new();
-            let output = (length != NO_OUTPUT)
-                .then(|| input.take(length).read_to_end(&mut output).map(|_| output.into()))
-                .transpose()?;
-            self.insert(id, Session { used_at, time, sequence }, output);
-        }
-        Ok(self)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn id(opened_at: u64) -> SessionId {
-        SessionId::new(Index(opened_at), 7)
-    }
-
-    fn assert_survives_a_checkpoint(table: &SessionTable) {
-        let mut bytes = Vec::new();
-        table.save(&mut bytes).expect("it is saved");
-        assert!(SessionTable::new(table.limits).load(&mut &bytes[..]).expect("it loads") == *table);
-    }
-
-    #[test]
-    fn the_least_recently_used_session_expires_and_is_not_taken_for_a_new_one() {
-        let mut table = SessionTable::default();
-        let limit = MAX_SESSIONS as u64;
-        let output = Bytes::from_static(b"output");
-        let uses =
-            (1..=limit).map(|at| (at, at + 1)).chain([(1, limit + 2), (limit + 2, limit + 3)]);
-        for (opened_at, index) in uses {
-            let output = (opened_at != 3).then(|| output.clone());
-            table.record((id(opened_at), 5), (Index(index), ClusterTime(index)), output);
-        }
-        let seen = |opened_at, sequence| table.seen(id(opened_at), sequence, Index(limit + 9));
-        assert_eq!(
-            [seen(1, 4), seen(1, 5), seen(1, 6)],
-            [Seen::Expired, Seen::Applied(Some(&output)), Seen::New]
-        );
-        assert_eq!(
-            [seen(2, 5), seen(2, 6), seen(3, 5)],
-            [Seen::Expired, Seen::Expired, Seen::Applied(None)]
-        );
-        assert_eq!([seen(limit + 8, 0), seen(limit + 9, 0)], [Seen::New, Seen::Expired]);
-        assert_survives_a_checkpoint(&table);
-    }
-
-    #[test]
-    fn sessions_from_before_the_limits_age_from_then_on() {
-        let mut table = SessionTable::default();
-        table.record((id(1), 1), (Index(2), ClusterTime(5)), None);
-        assert_eq!(table.first_expired(ClusterTime(u64::MAX)), None);
-        assert_eq!(table.seen(SessionId::of_key(1), 0, Index(3)), Seen::KeysUnsupported);
-        table.set_limits(
-            SessionLimits { session_expiry_us: 10, ..SessionLimits::DEFAULT },
-            ClusterTime(100),
-        );
-        table.record((SessionId::of_key(1), 0), (Index(3), ClusterTime(101)), Some("key".into()));
-        assert_survives_a_checkpoint(&table);
-        assert_eq!(
-            [109, 110].map(|now| table.first_expired(ClusterTime(now))),
-            [None, Some(id(1))]
-        );
     }
 }

@@ -383,6 +383,11 @@ pub trait StateMachine: Send + Sized + 'static {
     #[doc(hidden)]
     const CLONE: Option<CloneMethods<Self>> = None;
 
+    /// The method that responds to a retry, for a machine that has idempotency keys without
+    /// [`SESSIONS`](Self::SESSIONS). The entry of each key then carries its `KeyLimits`.
+    #[doc(hidden)]
+    const REPLAY: Option<ReplayMethod<Self>> = None;
+
     /// Whether the members stop at a [`ClusterEvent::Disagreement`]. If not, `advance` handles it.
     #[doc(hidden)]
     const STOPS_ON_DISAGREEMENT: bool = true;
@@ -424,6 +429,11 @@ pub trait StateMachine: Send + Sized + 'static {
         true
     }
 }
+
+/// A function that returns the output for a retry of a command, from the current state and the
+/// bytes that the first attempt has passed to `Context::keep_output`.
+pub type ReplayMethod<M> =
+    fn(&M, &<M as StateMachine>::Command, &Bytes) -> <M as StateMachine>::Output;
 
 /// The implementations of `Clone` for a machine and its outputs.
 #[derive(Debug)]

@@ -20,15 +20,19 @@
 //! can refuse a proposal by its id even if it cannot read the rest.
 //!
 //! The fields are the command's [`Conditions`]: kind 1 is a term (8 bytes), kind 2 a session and a
-//! sequence number (16 and 8). An unknown kind is not skipped, because it may be a condition too.
+//! sequence number (16 and 8). Library level 2 adds kind 3, a fingerprint (8), kind 4, an owner
+//! (8), and kind 5, a key's retention and space (4 and 8). An unknown kind is not skipped, because
+//! it may be a condition too.
 
 use std::io;
+use std::num::{NonZeroU32, NonZeroU64};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tenure_raft::{Entry, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
-use crate::machine::{AnyCommand, Command, MachineType, SessionId, Shape};
+use crate::machine::sessions::Once;
+use crate::machine::{AnyCommand, Command, KeyLimits, MachineType, SessionId, Shape};
 use crate::membership::cluster_state::ClusterCommand;
 
 const HEADER_VERSION: u8 = 1;
@@ -65,12 +69,29 @@ pub struct Conditions {
     /// The command's session and sequence number, if any. The session must not have executed this
     /// or a later sequence number.
     pub session: Option<(SessionId, u64)>,
+    /// The fingerprint of a command with a session. A retry must have the same.
+    /// [`EncodedWrite::new`](crate::EncodedWrite::new) computes it if it is missing.
+    pub fingerprint: Option<NonZeroU64>,
+    /// The user to whom the idempotency key in `session` belongs, and whose share it counts for.
+    pub owner: Option<NonZeroU64>,
+    /// The limits for that key, if not those of [`Sessions`](crate::Sessions).
+    #[doc(hidden)]
+    pub key_limits: Option<KeyLimits>,
 }
 
 const TERM_FIELD: [u8; 2] = [1, 8];
 const SESSION_FIELD: [u8; 2] = [2, 24];
+const FINGERPRINT_FIELD: [u8; 2] = [3, 8];
+const OWNER_FIELD: [u8; 2] = [4, 8];
+const KEY_LIMITS_FIELD: [u8; 2] = [5, 12];
 
 impl Conditions {
+    /// Returns the identity of the command, if it is to be applied at most once.
+    pub(crate) fn once(self) -> Option<Once> {
+        let Conditions { session, fingerprint, owner, key_limits, .. } = self;
+        session.map(|(id, sequence)| Once { id, sequence, fingerprint, owner, key_limits })
+    }
+
     /// Returns the conditions in the header of an entry. Panics if the header is invalid, so the
     /// entry must have been decoded before.
     pub(crate) fn from_entry(entry: &Entry) -> Conditions {
@@ -89,9 +110,14 @@ impl Conditions {
         let term = field(TERM_FIELD).map(|mut value| Term(value.get_u64_le()));
         let session = field(SESSION_FIELD)
             .map(|mut value| (SessionId(value.get_u128_le()), value.get_u64_le()));
-        fields
-            .first()
-            .map_or(Ok(Conditions { term, session }), |&kind| Err(CommandError::Field(kind)))
+        let mut number = |head| NonZeroU64::new(field(head)?.get_u64_le());
+        let (fingerprint, owner) = (number(FINGERPRINT_FIELD), number(OWNER_FIELD));
+        let key_limits = field(KEY_LIMITS_FIELD).and_then(|mut value| {
+            let retention_s = NonZeroU32::new(value.get_u32_le())?;
+            Some(KeyLimits { retention_s, max_bytes: value.get_u64_le() })
+        });
+        let conditions = Conditions { term, session, fingerprint, owner, key_limits };
+        fields.first().map_or(Ok(conditions), |&kind| Err(CommandError::Field(kind)))
     }
 
     /// Appends the conditions to `out` as optional header fields, and stores their total length in
@@ -105,6 +131,17 @@ impl Conditions {
             out.extend(SESSION_FIELD);
             out.put_u128_le(id.0);
             out.put_u64_le(sequence);
+        }
+        for (head, number) in [(FINGERPRINT_FIELD, self.fingerprint), (OWNER_FIELD, self.owner)] {
+            if let Some(number) = number {
+                out.extend(head);
+                out.put_u64_le(number.get());
+            }
+        }
+        if let Some(KeyLimits { retention_s, max_bytes }) = self.key_limits {
+            out.extend(KEY_LIMITS_FIELD);
+            out.put_u32_le(retention_s.get());
+            out.put_u64_le(max_bytes);
         }
         out[2] = (out.len() - FIXED_BYTES) as u8;
     }
@@ -197,6 +234,14 @@ pub(crate) fn restrict(
     Ok([&bytes[..offset], &command].concat().into())
 }
 
+/// Replaces the conditions of an encoded command.
+pub(crate) fn with_conditions(bytes: &Bytes, conditions: Conditions) -> Bytes {
+    let mut out = bytes[..FIXED_BYTES].to_vec();
+    conditions.encode(&mut out);
+    out.extend_from_slice(&bytes[command_offset(bytes)..]);
+    out.into()
+}
+
 /// Encodes a change to the cluster's metadata as the payload of a log entry, with its header.
 pub(crate) fn encode_for_cluster(id: ProposalId, command: ClusterCommand) -> Bytes {
     let mut out = header(id, 0);
@@ -232,7 +277,11 @@ pub(crate) fn decode(
     level: FeatureLevel,
 ) -> Result<(ProposalId, Body), CommandError> {
     let (id, conditions) = decode_header(bytes, level)?;
-    if conditions.session.is_some() && !machine_type.has_sessions() {
+    let is_allowed = |once: Once| {
+        machine_type.has_sessions()
+            || machine_type.keeps_outputs && once.id.is_key() && once.key_limits.is_some()
+    };
+    if !conditions.once().is_none_or(is_allowed) {
         return Err(CommandError::Undecodable("sessions are not enabled".to_owned()));
     }
     let body = match command_bytes(bytes) {

@@ -190,7 +190,7 @@ fn restore_resets_lease_ttls_and_ends_sessions() {
     let lease = restored.snapshot().leases().next().copied().expect("a lease");
     assert_eq!((lease.ttl_s, lease.end_us), (900, 900_000_000));
     let command = Box::new(Command::put(PutRequest { key: "k".into(), ..PutRequest::default() }));
-    let write = Command::Sessions(SessionCommand { session: 7, serial: 1, command });
+    let write = Command::Sessions(SessionCommand { session: 7, serial: 1, check: None, command });
     assert_eq!(apply(&mut restored, &write), Err(Rejection::SerialTooOld));
     // No session state is kept for the lease, so the limits on sessions do not restrict the number
     // of restored leases.

@@ -17,7 +17,7 @@ use axum::http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header,
 };
 use prost_reflect::MethodDescriptor;
-use tenure_api::session::{SERIAL, SESSION};
+use tenure_api::session::{EXECUTION, IDEMPOTENCY_KEY, REVISION, SERIAL, SESSION, WINDOW};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -73,29 +73,42 @@ where
 }
 
 /// Builds the call's metadata from the HTTP headers: `Authorization`, `Grpc-Timeout`,
-/// `Traceparent`, those of a session, and every `Grpc-Metadata-*` header without that prefix.
+/// `Traceparent`, those of an exactly-once write, and every `Grpc-Metadata-*` header without that
+/// prefix.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     const PREFIX: &str = "grpc-metadata-";
     let mut metadata = HeaderMap::new();
     metadata.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     for (name, value) in headers {
-        let name = match name.as_str() {
-            "authorization" | "grpc-timeout" | "traceparent" | SESSION | SERIAL => name.clone(),
-            name => {
-                match name.strip_prefix(PREFIX).and_then(|name| name.parse::<HeaderName>().ok()) {
-                    Some(name) => name,
-                    None => continue,
-                }
+        let unprefixed = name.as_str().strip_prefix(PREFIX);
+        let Ok(key) = unprefixed.unwrap_or(name.as_str()).parse::<HeaderName>() else { continue };
+        match key.as_str() {
+            // All values are passed on, so that contradicting ones are refused.
+            IDEMPOTENCY_KEY | SESSION | SERIAL | WINDOW => _ = metadata.append(key, value.clone()),
+            "authorization" | "grpc-timeout" | "traceparent" => {
+                _ = metadata.insert(key, value.clone())
             }
-        };
-        metadata.insert(name, value.clone());
+            _ if unprefixed.is_some() => _ = metadata.insert(key, value.clone()),
+            _ => {}
+        }
     }
     metadata
 }
 
+/// Copies the confirmation of an exactly-once write from gRPC metadata to HTTP headers.
+fn copy_confirmation(metadata: &HeaderMap, headers: &mut HeaderMap) {
+    for name in [EXECUTION, REVISION] {
+        if let Some(value) = metadata.get(name) {
+            headers.insert(name, value.clone());
+        }
+    }
+}
+
 /// Builds the JSON error response for a gRPC status.
 pub(crate) fn failed(status: &Status) -> Response<Body> {
-    refused(http_status(status.code()), status.code(), status.message())
+    let mut response = refused(http_status(status.code()), status.code(), status.message());
+    copy_confirmation(status.metadata().as_ref(), response.headers_mut());
+    response
 }
 
 fn refused(status: StatusCode, code: Code, message: &str) -> Response<Body> {

@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use super::conversion::{Conversion, Converter, Direction};
 use super::splitter::Splitter;
-use super::{failed, http_status};
+use super::{copy_confirmation, failed, http_status};
 
 /// The header in which etcd's gateway exposes the content type of the underlying gRPC response.
 const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
@@ -30,8 +30,9 @@ pub(super) async fn convert(
     if let Some(status) = refusal.filter(|status| status.code() != Code::Ok) {
         return failed(&status);
     }
+    let (head, body) = response.into_parts();
     let mut messages = Messages {
-        body: response.into_body(),
+        body,
         splitter: Splitter::new(method.output(), method.is_server_streaming()),
         is_stream: method.is_server_streaming(),
         converter,
@@ -57,6 +58,7 @@ pub(super) async fn convert(
     };
     let mut response = Response::new(body);
     let headers = response.headers_mut();
+    copy_confirmation(&head.headers, headers);
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(METADATA_CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response

@@ -8,7 +8,7 @@ mod znodes;
 use std::collections::BTreeMap;
 
 use tenure_format_samples::{UNVERSIONED, assert_unchanged, each_variant};
-use tenure_kv::{Kv, Proposal};
+use tenure_kv::{Kv, Once, Proposal};
 use tenure_replica::StateMachine;
 use tenure_store::checkpoint::Writer;
 use tenure_store::znodes::{Effect, TreeCommand};
@@ -27,6 +27,7 @@ fn every_command() -> Vec<Command> {
         Command::Keys(_) => put(),
         Command::Leases(_) => Command::Leases(LeaseCommand::Revoke { id: 1 }),
         Command::Sessions(_) => tables::once(1, put()),
+        Command::Keyed(_) => Command::Keyed(Box::new(put())),
         Command::Users(_) => Command::Users(tables::user_commands().remove(0)),
         Command::AsUser(_) => by(Caller::Member),
         Command::Znodes(_) => Command::Znodes(TreeCommand::EndSession(1)),
@@ -38,8 +39,15 @@ fn every_command() -> Vec<Command> {
     commands.extend(tables::user_commands().into_iter().map(Command::Users));
     commands.extend(tables::quota_commands().into_iter().map(Command::Quotas));
     commands.extend(tables::callers().into_iter().map(by));
+    commands.push(checked(2, put()));
     commands.extend(znodes::commands().into_iter().map(Command::Znodes));
     commands
+}
+
+/// Returns a write of a session with its fingerprint, which must not change either.
+fn checked(serial: u64, write: Command) -> Command {
+    let fingerprint = write.fingerprint();
+    Once::Serial { session: tables::LEASE, serial, window: 2 }.wrap(write, fingerprint, 3)
 }
 
 /// A new command needs no new format version, but a new feature level. So each level has a sample.
@@ -90,6 +98,20 @@ fn the_bytes_of_a_checkpoint_change_only_with_its_version() {
     let version = first[VERSION_OFFSET];
     let changes = Writer::part(store.snapshot(), cursor).flatten().collect();
     assert_unchanged("store-checkpoint", version, [first, changes]);
+}
+
+#[test]
+fn the_bytes_of_converted_sessions_and_kept_responses_change_only_with_the_version() {
+    let mut store = Store::new();
+    apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: tables::LEASE, ttl_s: 60 }));
+    let put = || Command::put(keys::put("key", 0));
+    for serial in [50, 52, 54] {
+        apply(&mut store, &checked(serial, put()));
+    }
+    apply(&mut store, &Command::Keyed(Box::new(put())));
+    let kept = store.take_kept_response().expect("the write has a result");
+    let whole: Vec<u8> = Writer::new(store.snapshot()).flatten().collect();
+    assert_unchanged("store-checkpoint", whole[VERSION_OFFSET], [&whole[..], &kept]);
 }
 
 /// The other buckets of a saved snapshot are etcd's.

@@ -10,7 +10,12 @@ use tenure_store::{
 pub(super) const LEASE: i64 = 9;
 
 pub(super) fn once(serial: u64, command: Command) -> Command {
-    Command::Sessions(SessionCommand { session: LEASE, serial, command: Box::new(command) })
+    Command::Sessions(SessionCommand {
+        session: LEASE,
+        serial,
+        check: None,
+        command: Box::new(command),
+    })
 }
 
 fn alarms() -> impl Iterator<Item = ClusterCommand> {

@@ -262,7 +262,7 @@ impl Drop for Bill {
 /// Returns the number of requests in a command that count towards a rate of writes.
 fn count_writes(command: &Command) -> u64 {
     match command {
-        Command::Keys(_) | Command::Leases(_) | Command::Sessions(_) => 1,
+        Command::Keys(_) | Command::Leases(_) | Command::Sessions(_) | Command::Keyed(_) => 1,
         Command::Znodes(TreeCommand::Batch(batch)) => {
             let counts = |write: &&Write| !matches!(write, Write::Barrier | Write::Close);
             batch.writes.iter().filter(counts).count() as u64

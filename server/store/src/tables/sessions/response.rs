@@ -1,4 +1,4 @@
-//! The binary encoding of the responses that sessions keep.
+//! The binary encoding of the responses that are kept for retries.
 //!
 //! ```text
 //! response    = 0 reason:u8 | 1 put | 2 delete | 3 txn | 4 lease ttl | 5
@@ -20,6 +20,9 @@ use crate::{
     QuotaRejection, RangeResponse, Rejection, Response, ResponseOp, TxnResponse, ValueError,
     Values,
 };
+
+/// The result of a write: its response or its rejection.
+pub(crate) type Outcome = Result<Response, Rejection>;
 
 /// The maximum size of a response that is kept for retries, in bytes. If the response was longer, a
 /// retry learns only that the write was applied, and at which revision.

@@ -1,9 +1,16 @@
 //! Tests of writes that a client retries because it has not received the response.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use proptest::prelude::*;
+
+use super::table::{MAX_RANGES, MAX_RESPONSES_BYTES};
 use super::*;
+use crate::checkpoint::{Reader as CheckpointReader, Writer};
 use crate::{
-    Compare, Operand, PutRequest, RangeRequest, Relation, RequestOp, SortOrder, SortTarget, Store,
-    TxnRequest,
+    Compare, Execution, Operand, PutRequest, RangeRequest, Relation, RequestOp, Response,
+    SortOrder, SortTarget, Store, TxnRequest,
 };
 
 struct Client {
@@ -23,11 +30,38 @@ impl Client {
     }
 
     fn once(&mut self, serial: u64, command: Command) -> Result<Response, Rejection> {
-        let command =
-            Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) });
+        let command = Command::Sessions(SessionCommand {
+            session: 7,
+            serial,
+            check: None,
+            command: Box::new(command),
+        });
         let result = self.apply(&command);
         self.store.check_invariants();
         result
+    }
+
+    /// Applies a write with a [`RetryCheck`], and returns its execution or its rejection.
+    fn checked(
+        &mut self,
+        serial: u64,
+        window: u64,
+        write: Command,
+    ) -> Result<Execution, Rejection> {
+        let check = Some(RetryCheck { fingerprint: write.fingerprint(), window });
+        self.apply(&Command::Sessions(SessionCommand {
+            check,
+            ..SessionCommand::new(7, serial, write)
+        }))?;
+        Ok(self.store.last_execution().expect("the write has a result"))
+    }
+
+    /// Replaces the store with one that is loaded from its checkpoint.
+    fn restart(&mut self) {
+        let mut reader = CheckpointReader::new();
+        Writer::new(self.store.snapshot()).for_each(|block| reader.push(&block).unwrap());
+        self.store = reader.finish().unwrap();
+        self.store.check_invariants();
     }
 }
 
@@ -165,7 +199,12 @@ fn short_responses_are_kept_even_when_there_is_no_space_for_others() {
     };
     let apply = |client: &mut Client, serial, command: &Command| {
         let command = Box::new(command.clone());
-        client.apply(&Command::Sessions(SessionCommand { session: 7, serial, command }))
+        client.apply(&Command::Sessions(SessionCommand {
+            session: 7,
+            serial,
+            check: None,
+            command,
+        }))
     };
     for _ in 0..2 {
         assert_eq!(apply(&mut client, 1, &unknown), Err(Rejection::LeaseNotFound));
@@ -241,10 +280,109 @@ fn the_reads_that_a_session_keeps_are_those_of_the_first_release() {
         let mut success: Vec<_> = reads.iter().cloned().map(RequestOp::Range).collect();
         success.push(RequestOp::Put(PutRequest { key: "k".into(), ..PutRequest::default() }));
         let txn = Command::txn(TxnRequest { success, ..TxnRequest::default() });
-        let once = SessionCommand { session: 7, serial: 1, command: Box::new(txn) };
+        let once = SessionCommand { session: 7, serial: 1, check: None, command: Box::new(txn) };
         let once = Command::Sessions(once);
         let mut client = Client { store: base.store.clone() };
         client.apply(&once).unwrap();
         assert_eq!(client.apply(&once).is_ok(), is_kept, "{reads:?}");
+    }
+}
+
+#[test]
+fn a_serial_number_is_refused_for_another_request() {
+    let mut client = Client::new();
+    assert_eq!(client.checked(1, 9, put("a")), Ok(Execution::First));
+    client.restart();
+    assert_eq!(client.checked(1, 9, put("b")), Err(Rejection::SerialReused));
+    assert_eq!(client.checked(1, 9, put("a")), Ok(Execution::Replay));
+    assert_eq!(client.store.revision(), 2);
+}
+
+#[test]
+fn a_write_is_accepted_however_many_have_overtaken_it() {
+    let mut client = Client::new();
+    let window = MAX_SESSION_WINDOW;
+    let late = (1..window).map(|number| 3 * number);
+    for serial in (1..4 * window).filter(|it| it % 3 != 0 || *it >= 3 * window).chain(late.clone())
+    {
+        assert_eq!(client.checked(serial, window, put("a")), Ok(Execution::First), "{serial}");
+    }
+    client.restart();
+    for serial in late {
+        assert_eq!(client.checked(serial, window, put("a")), Ok(Execution::Replay), "{serial}");
+    }
+    assert_eq!(client.checked(1, window, put("a")), Err(Rejection::SerialTooOld));
+}
+
+#[test]
+fn a_session_that_skips_serial_numbers_stays_bounded_and_ends_without_a_trace() {
+    let mut client = Client::new();
+    let before = client.store.clone().into_state().tables.sessions.hash;
+    for number in 1..=2 * MAX_RANGES {
+        assert_eq!(client.checked(2 * number, 1, put("a")), Ok(Execution::First));
+    }
+    client.restart();
+    assert_eq!(client.checked(3, 1, put("a")), Err(Rejection::SerialTooOld));
+    assert_eq!(client.checked(4 * MAX_RANGES - 3, 1, put("a")), Ok(Execution::First));
+    let revoke = Command::Leases(LeaseCommand::Revoke { id: 7 });
+    assert!(client.store.is_heavy(&revoke, 256));
+    client.apply(&revoke).unwrap();
+    assert_eq!(client.store.into_state().tables.sessions.hash, before);
+}
+
+#[test]
+fn a_converted_session_keeps_its_responses_and_its_refusals() {
+    let mut client = Client::new();
+    for serial in [1, 40] {
+        client.once(serial, put("a")).unwrap();
+    }
+    let outcomes = [41, 40, 1, 8, 9].map(|serial| client.checked(serial, 1_024, put("a")));
+    let (first, too_old) = (Ok(Execution::First), Err(Rejection::SerialTooOld));
+    assert_eq!(outcomes, [first, Ok(Execution::Replay), too_old, too_old, first]);
+}
+
+#[test]
+fn a_keyed_write_leaves_a_response_that_can_be_repeated() {
+    let mut client = Client::new();
+    let keyed = |command| Command::Keyed(Box::new(command));
+    let long = PutRequest { key: "k".into(), value: vec![1; 5000].into(), ..PutRequest::default() };
+    let revoke = Command::Leases(LeaseCommand::Revoke { id: 9 });
+    let too_long = Some(Err(Rejection::ResponseNotKept { revision: 4 }));
+    let writes =
+        [(put("a"), None), (Command::put(long), None), (put("b"), too_long), (revoke, None)];
+    for (write, instead) in writes {
+        let write = keyed(write);
+        let first = client.apply(&write);
+        let kept = client.store.take_kept_response().expect("the result is final");
+        let (again, execution) = client.store.repeat(&write.without_space().unwrap(), &kept);
+        assert_eq!((again.result, execution), (instead.unwrap_or(first), Some(Execution::Replay)));
+    }
+    assert_eq!(client.apply(&keyed(put("a")).without_space().unwrap()), Err(Rejection::NoSpace));
+    assert_eq!((client.store.take_kept_response(), client.store.last_execution()), (None, None));
+}
+
+proptest! {
+    /// A window of 0 stands for a write without a check, as a member sends it during an upgrade.
+    #[test]
+    fn no_serial_number_is_executed_twice_and_no_new_one_is_refused(
+        writes in prop::collection::vec((1..60_u64, 0..5_u64), 1..120),
+    ) {
+        let mut client = Client::new();
+        let mut executed = BTreeSet::new();
+        let (mut refused_through, mut is_converted) = (0, false);
+        for (serial, window) in writes {
+            let before = client.store.revision();
+            let _ = match window {
+                0 => client.once(serial, put("a")).map(drop),
+                _ => client.checked(serial, window, put("a")).map(drop),
+            };
+            let is_new = serial > refused_through && executed.insert(serial);
+            prop_assert_eq!(client.store.revision() - before, i64::from(is_new));
+            is_converted |= is_new && window > 0;
+            if is_new && !is_converted {
+                refused_through = refused_through.max(serial.saturating_sub(SESSION_WINDOW));
+            }
+        }
+        client.restart();
     }
 }

@@ -265,7 +265,8 @@ fn tokens_and_permissions_are_checked_at_apply_time() {
         ALLOWED,
         "etcd looks at the revision for keys alone"
     );
-    let once = SessionCommand { session: 1, serial: 1, command: Box::new(write.clone()) };
+    let once =
+        SessionCommand { session: 1, serial: 1, check: None, command: Box::new(write.clone()) };
     assert_eq!(cluster.run(signed, Command::Sessions(once)), Err(UserRejection::OldRevision));
     cluster.change(UserCommand::GrantRole { user: user.clone(), role }).unwrap();
     assert_eq!(cluster.run(token.clone(), write.clone()), ALLOWED);
@@ -354,7 +355,12 @@ fn a_session_belongs_to_the_user_who_began_it() {
     cluster.change(UserCommand::GrantRole { user: "bob".into(), role: "some".into() }).unwrap();
     let bob = || Caller::User { name: "bob".into(), proof: Proof::Certificate };
     let once = |serial, command| {
-        Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) })
+        Command::Sessions(SessionCommand {
+            session: 7,
+            serial,
+            check: None,
+            command: Box::new(command),
+        })
     };
     assert_eq!(cluster.as_ann(Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 9 })), ALLOWED);
     assert_eq!(cluster.as_ann(once(1, Command::put(put("b")))), ALLOWED);
@@ -376,7 +382,12 @@ fn a_session_belongs_to_the_user_who_began_it() {
 fn a_kept_response_needs_the_right_to_read_its_keys() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "")]);
     let once = |serial, command| {
-        Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) })
+        Command::Sessions(SessionCommand {
+            session: 7,
+            serial,
+            check: None,
+            command: Box::new(command),
+        })
     };
     cluster.as_ann(Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 9 })).unwrap();
     let reading = || PutRequest { prev_kv: true, ..put("b") };

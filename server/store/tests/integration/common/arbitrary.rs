@@ -218,9 +218,14 @@ pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
             4 => lease_command().prop_map(Command::Leases),
         ]
     };
-    let serial = prop_oneof![8 => 0..4_u64, 1 => 30..40_u64, 1 => any::<u64>()];
+    let serial = prop_oneof![8 => 1..4_u64, 1 => 30..40_u64, 1 => 1..=u64::MAX];
     let once = (1..3_i64, serial, plain()).prop_map(|(session, serial, command)| {
-        Command::Sessions(SessionCommand { session, serial, command: Box::new(command) })
+        Command::Sessions(SessionCommand {
+            session,
+            serial,
+            check: None,
+            command: Box::new(command),
+        })
     });
     prop_oneof![4 => plain(), 1 => once].boxed()
 }
@@ -263,6 +268,7 @@ pub(crate) fn spoiled_command() -> impl Strategy<Value = Command> {
         }
         Command::Keys(KeyCommand::Compact { .. })
         | Command::Sessions(_)
+        | Command::Keyed(_)
         | Command::Cluster(_)
         | Command::Leases(_)
         | Command::Users(_)

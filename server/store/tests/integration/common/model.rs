@@ -116,7 +116,11 @@ impl Model {
                     .map(|()| Response::Cluster)
                     .map_err(Rejection::Quota);
             }
-            Command::Sessions(_) | Command::Users(_) | Command::AsUser(_) | Command::Znodes(_) => {
+            Command::Sessions(_)
+            | Command::Keyed(_)
+            | Command::Users(_)
+            | Command::AsUser(_)
+            | Command::Znodes(_) => {
                 unreachable!("handled elsewhere")
             }
         };
@@ -176,7 +180,7 @@ impl Model {
     }
 
     fn apply_once(&mut self, once: &SessionCommand) -> Result<Response, Rejection> {
-        let SessionCommand { session, serial, command } = once;
+        let SessionCommand { session, serial, command, .. } = once;
         self.response_revision = self.revision;
         if self.leases.iter().all(|lease| lease.0 != *session) {
             return Err(Rejection::SessionNotFound);

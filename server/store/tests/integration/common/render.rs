@@ -26,6 +26,7 @@ pub(crate) fn rejection(rejection: Rejection) -> String {
         Rejection::SessionNotFound
         | Rejection::InvalidSerial
         | Rejection::SerialTooOld
+        | Rejection::SerialReused
         | Rejection::ResponseNotKept { .. }
         | Rejection::TooManyResponses
         | Rejection::NoSpace
