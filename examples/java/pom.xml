@@ -22,16 +22,4 @@
       <version>2.0.18</version>
     </dependency>
   </dependencies>
-  <build>
-    <plugins>
-      <plugin>
-        <groupId>org.codehaus.mojo</groupId>
-        <artifactId>exec-maven-plugin</artifactId>
-        <version>3.5.0</version>
-        <configuration>
-          <mainClass>Main</mainClass>
-        </configuration>
-      </plugin>
-    </plugins>
-  </build>
 </project>
