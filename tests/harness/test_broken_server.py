@@ -17,6 +17,7 @@ CASES = {
     "tests/disks": "tmpfs",
     "tests/endurance": "resources",
     "tests/etcd": "both_clients_save",
+    "tests/examples": "counts_once and python",
     "tests/fault_map": "standstill and tenure-cpu",
     "tests/faults": "single-threaded",
     "tests/lab": "smoke",
@@ -32,6 +33,8 @@ CASES = {
 }
 # These suites test a chart, an image or a package, into which the script below cannot be put.
 WITHOUT_THE_BINARY = {"tests/helm", "tests/kubernetes", "tests/release"}
+# These suites do not test the server.
+WITHOUT_A_SERVER = {"tests/ci", "tests/harness", "tests/proof"}
 BROKEN = """\
 #!/bin/sh
 case $1 in
@@ -44,7 +47,7 @@ exec {tenure} "$@"
 
 def test_every_suite_is_covered():
     suites = {f"tests/{path.parent.name}" for path in ROOT.glob("tests/*/test_*.py")}
-    assert suites - CASES.keys() == WITHOUT_THE_BINARY | {"tests/ci", "tests/harness"}
+    assert suites - CASES.keys() == WITHOUT_THE_BINARY | WITHOUT_A_SERVER
 
 
 @pytest.mark.root
