@@ -33,6 +33,8 @@ fn functions(text: &str, name: &str) -> Vec<Range<usize>> {
     for line in text.split_inclusive('\n') {
         let code = line.trim_start();
         let is_it = code.split_once(&sought).is_some_and(|(before, after)| {
+            // A visibility such as `pub(in crate::tables)` has a space.
+            let before = before.replace("(in ", "(");
             let is_modifier =
                 |word: &str| matches!(word, "const" | "async") || word.starts_with("pub");
             before.split_whitespace().all(is_modifier) && after.starts_with(['(', '<'])
@@ -83,7 +85,7 @@ mod tests {
 
     fn step_down(&mut self) {}
 
-    fn other(&self) {
+    pub(in crate::node) fn other(&self) {
         self.term
             .min(term)
     }
