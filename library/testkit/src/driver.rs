@@ -41,12 +41,16 @@ struct Driver<'a> {
     application: &'a mut dyn Application,
     random: Random,
     violation: Option<Violation>,
-    /// Whether a member that restarts may run the old release.
+    /// Whether a member that restarts may run the old release, or the old library.
     may_roll_back: bool,
     /// For each member, the number of injected disk errors that have not stopped it yet.
     disk_errors: BTreeMap<NodeId, u64>,
     /// The members whose disks are full.
     full_disks: BTreeSet<NodeId>,
+    /// The checkpoints that consist of several files, by their last index and their member.
+    incremental: BTreeSet<(Index, NodeId)>,
+    /// The last index of each member's newest checkpoint.
+    checkpoints: BTreeMap<NodeId, Index>,
 }
 
 /// Runs the simulation for one seed, until the cluster has recovered from the injected faults or a
@@ -63,6 +67,8 @@ pub(crate) fn run(
         may_roll_back: is_upgrade,
         disk_errors: BTreeMap::new(),
         full_disks: BTreeSet::new(),
+        incremental: BTreeSet::new(),
+        checkpoints: BTreeMap::new(),
     });
     cluster.start_founders();
     cluster.schedule(0, Event::Request);
@@ -155,6 +161,24 @@ impl Driver<'_> {
         }
     }
 
+    fn on_checkpoint(&mut self, member: NodeId, done: &CheckpointDone) {
+        let index = match done {
+            CheckpointDone::Taken { snapshot, segments, .. } => {
+                let index = snapshot.last_included.index;
+                self.incremental.extend((*segments > 1).then_some((index, member)));
+                index
+            }
+            CheckpointDone::Installed { last_included } => {
+                let is_incremental = self.incremental.iter().any(|it| it.0 == last_included.index);
+                self.application.report().incremental_snapshots += u64::from(is_incremental);
+                last_included.index
+            }
+            _ => return,
+        };
+        self.checkpoints.insert(member, index);
+        self.application.directory(member).after_sync();
+    }
+
     /// Whether a stop of `member` is expected, because its disk is full or an I/O error was
     /// injected. Each injected error excuses only one stop. The member's own error is not
     /// inspected, since the state machine's `save` and `load` may wrap it.
@@ -243,11 +267,12 @@ impl Workload for Driver<'_> {
                 job: CheckpointTask::Take(_) | CheckpointTask::Install(_),
                 ..
             } => self.application.directory(member.replica.node().id()).before_sync(),
-            Observation::CheckpointJobDone {
-                member,
-                done: CheckpointDone::Taken { .. } | CheckpointDone::Installed { .. },
-                ..
-            } => self.application.directory(member).after_sync(),
+            Observation::CheckpointJobDone { member, done, .. } => self.on_checkpoint(member, done),
+            Observation::Started { member, .. } => {
+                let newest = self.checkpoints.get(&member.id()).map(|&index| (index, member.id()));
+                report.incremental_restarts +=
+                    u64::from(newest.is_some_and(|it| self.incremental.contains(&it)));
+            }
             Observation::Cut { repeats: 0, .. } => report.partitions += 1,
             Observation::ChangeCompleted { outcome: Ok(_), .. }
             | Observation::MembersProposed { result: Ok(_), .. } => report.membership_changes += 1,

@@ -10,9 +10,11 @@ mod clients;
 mod conformance;
 mod directory;
 mod driver;
+mod library_upgrade;
 mod plan;
 mod reference;
 mod report;
+mod retries;
 mod simulation;
 
 pub use reference::Testable;

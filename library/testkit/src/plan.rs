@@ -7,6 +7,27 @@ pub(crate) const ELECTION_TIMEOUT_US: u64 = 100_000;
 pub(crate) const REQUEST_TIMEOUT_US: u64 = 7 * ELECTION_TIMEOUT_US;
 const HEARTBEAT_INTERVAL_US: u64 = ELECTION_TIMEOUT_US / 5;
 
+/// The choices of a run that concern its clients and its releases.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Usage {
+    /// The share of the retriable commands that have an idempotency key instead of a session, in
+    /// percent.
+    pub(crate) key_percent: u64,
+    /// Whether the cluster begins at the first library level, and is upgraded.
+    pub(crate) upgrades_library: bool,
+}
+
+impl Usage {
+    pub(crate) fn draw(seed: u64) -> Usage {
+        let mut random = Random::stream(seed, "usage");
+        // A checkpoint has several files only if most of it consists of keys.
+        Usage {
+            key_percent: random.pick(&[0, 50, 90, 100]),
+            upgrades_library: random.below(4) == 0,
+        }
+    }
+}
+
 /// Generates the random parameters of a simulation run from `seed`: the cluster's size and options,
 /// its network, its disks and its faults. `is_upgrade` says whether the run tests a rolling
 /// upgrade.

@@ -113,6 +113,16 @@ impl<'a, M: Testable> Reference<'a, M> {
             .map(|()| bytes.into())
     }
 
+    /// The cluster time of the entry at `index`.
+    pub(crate) fn time_at(&self, index: Index) -> ClusterTime {
+        self.steps[index.0 as usize].time
+    }
+
+    /// Whether the entry at `index` has changed the state.
+    pub(crate) fn has_changed_at(&self, index: Index) -> bool {
+        !self.view(index).equals(self.view(index.previous()))
+    }
+
     /// Describes an entry for a failure report, by its index and its command.
     pub(crate) fn describe(&self, Index(index): Index) -> String {
         match self.steps[index as usize].command.as_ref().map(M::Command::decode) {

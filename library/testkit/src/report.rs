@@ -36,8 +36,17 @@ pub struct Report {
     pub membership_changes: u64,
     /// The number of snapshots that followers received and installed.
     pub snapshots_installed: u64,
-    /// The number of times that a command was proposed again in the same session.
+    /// The number of times that a command was proposed again with the same session or key.
     pub retries: u64,
+    /// The number of commands that were refused, because their session or key belongs to another.
+    pub mismatches: u64,
+    /// The number of times that a member restarted from a checkpoint of several files. A state
+    /// machine without incremental snapshots has such checkpoints only for its idempotency keys.
+    pub incremental_restarts: u64,
+    /// The number of installed snapshots that consisted of several files at their sender.
+    pub incremental_snapshots: u64,
+    /// The number of restarts that switched a member back to an earlier version of this library.
+    pub library_rollbacks: u64,
     /// The number of restarts that switched a member from the old release to the new release.
     pub upgrades: u64,
     /// The number of restarts that switched a member from the new release back to the old release.
@@ -60,6 +69,10 @@ impl Report {
         self.membership_changes += other.membership_changes;
         self.snapshots_installed += other.snapshots_installed;
         self.retries += other.retries;
+        self.mismatches += other.mismatches;
+        self.incremental_restarts += other.incremental_restarts;
+        self.incremental_snapshots += other.incremental_snapshots;
+        self.library_rollbacks += other.library_rollbacks;
         self.upgrades += other.upgrades;
         self.rollbacks += other.rollbacks;
     }
@@ -148,6 +161,9 @@ pub enum Violation {
     /// A response contradicts the log or the real-time order of the requests.
     #[error("the history is not linearizable: {0}")]
     NotLinearizable(String),
+    /// A session or an idempotency key has failed to tell a retry from a new command.
+    #[error("a command is not applied exactly once: {0}")]
+    Retry(String),
     /// A member panicked, had to stop or failed to start, or a command could not be encoded or
     /// decoded.
     #[error("{0}")]

@@ -11,6 +11,7 @@ use tenure_replica::StateMachine;
 use tenure_sim_cluster::Random;
 
 use crate::clients::Clients;
+use crate::plan::Usage;
 use crate::reference::{Subject, Testable, View, WithTimer};
 use crate::report::{Report, Violation, diff};
 use crate::{conformance, driver};
@@ -138,9 +139,10 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
     }
 
     fn run_seed(&self, seed: u64) -> Result<(Report, Box<dyn View>), (u64, Violation)> {
+        let usage = Usage::draw(seed);
         let result = catch_panic(|| {
-            let mut clients = Clients::new(self.old.as_ref(), &self.subject);
-            driver::run(&mut clients, seed, self.old.is_some())?;
+            let mut clients = Clients::new(self.old.as_ref(), &self.subject, usage);
+            driver::run(&mut clients, seed, self.old.is_some() || usage.upgrades_library)?;
             clients.finish()
         });
         result.map_err(|violation| (seed, violation))

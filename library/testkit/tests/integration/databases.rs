@@ -10,9 +10,9 @@ use tenure_replica::{
     Batch, Context, Database, Sessions, SnapshotReader, Transaction, View, load_with_serde,
     save_with_serde,
 };
-use tenure_testkit::{Simulation, Violation};
+use tenure_testkit::{Report, Simulation, Violation};
 
-use crate::MISTAKE_SEEDS;
+use crate::{MISTAKE_SEEDS, has_tested_keys, run_until};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Mistake {
@@ -184,10 +184,12 @@ fn violation(mistake: Mistake) -> Violation {
 
 #[test]
 fn a_correct_database_passes() {
-    let report = simulation(None).run(0..6);
-    let counts = [report.crashes, report.power_losses, report.snapshots_installed, report.retries];
-    assert!(counts.iter().all(|&count| count > 0), "{report:?}");
-    assert_eq!(report.database_crashes, 100);
+    let simulation = simulation(None);
+    let is_enough = |report: &Report| {
+        assert_eq!(report.database_crashes, 100);
+        report.crashes > 0 && report.power_losses > 0 && has_tested_keys(report)
+    };
+    run_until(6, |seeds| simulation.run(seeds), is_enough);
 }
 
 #[test]

@@ -8,12 +8,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use tenure_raft::ClusterTime;
 use tenure_replica::{
-    Context, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
+    Context, Sessions, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
     load_with_serde, save_with_serde, serde_snapshots,
 };
 use tenure_testkit::{Random, Simulation, Violation};
 
-use crate::{MISTAKE_SEEDS, run_until, seeds};
+use crate::{MISTAKE_SEEDS, has_tested_keys, run_until, seeds};
 
 /// Defines a state machine whose commands are numbers, given its fields and the body of `apply`.
 macro_rules! machine {
@@ -82,6 +82,33 @@ fn a_correct_machine_passes_all_kinds_of_faults() {
             // A disk is damaged only while the cluster can afford to lose its member.
             counts.iter().all(|&count| count >= 10) && report.damaged_disks > 0
         },
+    );
+}
+
+#[test]
+fn retries_survive_incremental_checkpoints_and_an_upgrade_of_the_library() {
+    #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+    struct Total(u64);
+
+    impl StateMachine for Total {
+        type Command = u64;
+        type Output = u64;
+        type Event = ();
+        const SESSIONS: Sessions<u64> = Sessions::ENABLED;
+
+        fn apply(&mut self, _: &mut Context, amount: &u64) -> u64 {
+            self.0 += amount;
+            self.0
+        }
+
+        serde_snapshots!();
+    }
+
+    let simulation = Simulation::new(Total::default, number);
+    run_until(
+        6,
+        |seeds| simulation.run(seeds),
+        |report| has_tested_keys(report) && report.library_rollbacks > 0,
     );
 }
 

@@ -25,3 +25,8 @@ fn run_until(
     let mut reports = (0..5).map(|doublings| run(seeds(count << doublings)));
     assert!(reports.any(|report| is_enough(&report)), "{} seeds are not enough", count << 4);
 }
+
+/// Whether a run has had mismatching retries, and has loaded and sent incremental idempotency keys.
+fn has_tested_keys(report: &Report) -> bool {
+    report.mismatches > 0 && report.incremental_restarts > 0 && report.incremental_snapshots > 0
+}
