@@ -17,7 +17,7 @@ use tenure_store::{Command, QuotaRejection, Rejection};
 use crate::observation::Reply;
 use crate::observation::Traffic;
 use crate::observation::{Activity, Fault, MemberView, Observation};
-use crate::workload::{ClientResponse, Content, LeaseAction, LockStep, Response};
+use crate::workload::{ClientResponse, Content, Fate, LeaseAction, LockStep, Response, WriteName};
 
 /// A noteworthy situation whose occurrences [`Coverage`] counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -151,9 +151,21 @@ pub enum Mark {
     RepairServed,
     /// A member that could not apply an entry requested a snapshot.
     SnapshotRequested,
+    /// The retry of a write with an idempotency key got the first result.
+    KeyReplayed,
+    /// A write was refused because its idempotency key belongs to another request.
+    KeyReused,
+    /// A write was refused because there was no room for its idempotency key.
+    KeySpaceFull,
+    /// The retry of a write in a session got the first result.
+    SerialReplayed,
+    /// A write was refused because its serial number belongs to another request.
+    SerialReused,
+    /// A write was refused because its serial number has left the session's window.
+    SerialTooOld,
 }
 
-const MARKS: [Mark; 64] = [
+const MARKS: [Mark; 70] = [
     Mark::Elected,
     Mark::LostQuorum,
     Mark::DiskStalled,
@@ -218,6 +230,12 @@ const MARKS: [Mark; 64] = [
     Mark::ValueFileDropped,
     Mark::RepairServed,
     Mark::SnapshotRequested,
+    Mark::KeyReplayed,
+    Mark::KeyReused,
+    Mark::KeySpaceFull,
+    Mark::SerialReplayed,
+    Mark::SerialReused,
+    Mark::SerialTooOld,
 ];
 
 /// The number of times that each noteworthy situation ([`Mark`]), such as an election, occurred.
@@ -397,6 +415,19 @@ fn mark_of_activity(activity: &Activity<'_>) -> Option<Mark> {
             Mark::SessionEndedByOperator
         }
         Activity::Completed { response: ClientResponse::Refused, .. } => Mark::PermissionDenied,
+        Activity::Committed { content: Content::Operation(.., Some(attempt)), .. }
+            if !attempt.fate.is_executed() =>
+        {
+            match (attempt.name, attempt.fate) {
+                (WriteName::Key { .. }, Fate::Replay) => Mark::KeyReplayed,
+                (WriteName::Key { .. }, Fate::Reused) => Mark::KeyReused,
+                (WriteName::Serial { .. }, Fate::Replay) => Mark::SerialReplayed,
+                (WriteName::Serial { .. }, Fate::Reused) => Mark::SerialReused,
+                (_, Fate::Full) => Mark::KeySpaceFull,
+                (_, Fate::TooOld) => Mark::SerialTooOld,
+                _ => return None,
+            }
+        }
         Activity::Committed { caller: Some(_), content: Content::Operation(..), .. } => {
             Mark::PermissionUsed
         }

@@ -46,7 +46,7 @@ pub use observation::{
     Reply, Sending, Traffic,
 };
 pub use observers::Listener;
-pub use plan::{ClientPlan, Plan, Weights};
+pub use plan::{ClientPlan, Plan, RetryPlan, Weights};
 pub use rule::{Rule, UnknownRule};
 pub use run::{Failure, Report, Run, Sink, run, run_traced};
 pub use shrink::{Setting, Shrunk, UnknownSetting, shrink};
@@ -55,6 +55,6 @@ pub use tenure_sim_cluster::{
 };
 pub use tenure_verdicts::{Table, Verdict, Verdicts};
 pub use workload::{
-    Action, ClientResponse, Content, Expected, Filter, Frame, KeyState, LeaseAction, LockStep,
-    OperationId, Response, Selection, Side, ZooKeeperAction,
+    Action, Attempt, ClientResponse, Content, Expected, Fate, Filter, Frame, KeyState, LeaseAction,
+    LockStep, OperationId, Response, Selection, Side, WriteName, ZooKeeperAction,
 };

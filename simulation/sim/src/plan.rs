@@ -29,6 +29,11 @@ pub struct Plan {
     /// the store deduplicates their writes. These clients may retry a write whose outcome is
     /// unknown.
     pub sessions: usize,
+    /// The idempotency keys, and the forms of the sessions' writes.
+    pub retries: RetryPlan,
+    /// Whether member 1 runs a release with the first library level, which the other members leave
+    /// when they restart. It has no effect in a run with membership changes.
+    pub has_old_library: bool,
     /// The number of clients that watch keys, in addition to the key-value clients.
     pub watchers: usize,
     /// The number of clients that hold leases and contend for a lock, in addition to the key-value
@@ -57,6 +62,11 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Whether a member keeps the cluster at the first library level for the whole run.
+    pub(crate) fn keeps_old_library(&self) -> bool {
+        self.has_old_library && self.cluster.faults.member_change_us.is_none()
+    }
+
     /// A short description of the plan in one line.
     pub fn summary(&self) -> String {
         let ClusterPlan { members, spares, network, faults, .. } = &self.cluster;
@@ -123,6 +133,22 @@ pub struct ClientPlan {
     pub weights: Weights,
     /// The probability that a client sends its next operation to the same member, in millionths.
     pub loyalty_ppm: u32,
+}
+
+/// The parameters of the key-value clients' exactly-once writes.
+#[derive(Clone, Copy, Debug)]
+pub struct RetryPlan {
+    /// The number of clients that use idempotency keys. One that has a session uses both.
+    pub key_clients: usize,
+    /// The retention of most keys, in seconds. The others have one second.
+    pub key_retention_s: u32,
+    /// The space for all keys, in bytes.
+    pub key_space_bytes: u64,
+    /// The number of responses that a session keeps.
+    pub session_window: u64,
+    /// The number of serial numbers with which a session begins in the form of feature level 2, as
+    /// before an upgrade.
+    pub old_form_writes: u64,
 }
 
 /// The relative frequency of each kind of client operation.

@@ -96,6 +96,8 @@ const SETTINGS: &[(&str, Set)] = &[
     ("think-us", |plan, us| plan.clients.think_us = us.max(1)),
     ("value-bytes", |plan, bytes| plan.clients.value_bytes = bytes.clamp(8, 100_000) as usize),
     ("sessions", |plan, sessions| plan.sessions = sessions.min(1_000) as usize),
+    ("key-clients", |plan, clients| plan.retries.key_clients = clients.min(1_000) as usize),
+    ("old-library", |plan, yes| plan.has_old_library = yes > 0),
     ("watchers", |plan, watchers| plan.watchers = watchers.min(1_000) as usize),
     ("zookeeper-clients", |plan, clients| plan.zookeeper_clients = clients.min(1_000) as usize),
     ("lessees", |plan, lease_clients| plan.lease_clients = lease_clients.min(1_000) as usize),
@@ -218,7 +220,7 @@ fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 18] {
 
 /// The name and current value of each setting that shrinking tries to set to zero, apart from the
 /// intervals between faults.
-fn amounts(plan: &Plan) -> [(&'static str, u64); 20] {
+fn amounts(plan: &Plan) -> [(&'static str, u64); 22] {
     [
         ("targeted-ppm", u64::from(plan.cluster.faults.targeted_ppm)),
         ("mid-job-ppm", u64::from(plan.cluster.faults.mid_job_ppm)),
@@ -234,6 +236,8 @@ fn amounts(plan: &Plan) -> [(&'static str, u64); 20] {
         ("read-replica-ppm", u64::from(plan.cluster.faults.read_replica_ppm)),
         ("spares", plan.cluster.spares as u64),
         ("sessions", plan.sessions as u64),
+        ("key-clients", plan.retries.key_clients as u64),
+        ("old-library", plan.has_old_library.into()),
         ("watchers", plan.watchers as u64),
         ("zookeeper-clients", plan.zookeeper_clients as u64),
         ("lessees", plan.lease_clients as u64),

@@ -7,13 +7,15 @@ mod zookeeper;
 
 use std::fmt;
 
-use tenure_raft::{ClusterTime, EntryId, NodeId};
+use tenure_raft::{ClusterTime, EntryId, Index, NodeId};
 use tenure_replica::RequestId;
 use tenure_sim_cluster::observation;
 use tenure_store::Caller;
 use tenure_store::watch::WatchResponse;
 
-use crate::workload::{Action, ClientResponse, Content, LeaseAction, OperationId, Response};
+use crate::workload::{
+    Action, ClientResponse, Content, Fate, LeaseAction, OperationId, Response, WriteName,
+};
 
 pub(crate) use hash::{hash_message, hash_observation};
 pub use reply::Reply;
@@ -54,9 +56,9 @@ pub enum Activity<'a> {
         action: Action,
         /// The member to which the request is sent.
         member: NodeId,
-        /// Whether the operation carries a session id and a serial number, so that it is executed
-        /// at most once however often it is retried.
-        is_repeatable: bool,
+        /// The write's key or serial number, with which it is executed at most once however often
+        /// it is retried.
+        name: Option<WriteName>,
     },
     /// A member receives a client's write or linearizable read, to which it responds later.
     Accepted {
@@ -85,6 +87,9 @@ pub enum Activity<'a> {
         caller: Option<&'a Caller>,
         /// The response.
         response: Response<'a>,
+        /// For an exactly-once write, the index of the entry from which the member has the
+        /// response, and the fate of that entry at this member.
+        attempt: Option<(Index, Fate)>,
     },
     /// A response reaches its client, or the client's request times out.
     Completed {
@@ -322,7 +327,10 @@ impl fmt::Display for Shown<'_> {
         match self.0 {
             Content::Nothing => write!(f, "nothing"),
             Content::Configuration(configuration) => write!(f, "{configuration}"),
-            Content::Operation(id, action, _) => write!(f, "{id} {action:?}"),
+            Content::Operation(id, action, None) => write!(f, "{id} {action:?}"),
+            Content::Operation(id, action, Some(attempt)) => {
+                write!(f, "{id} {action:?} as {:?}: {:?}", attempt.name, attempt.fate)
+            }
             Content::Command(command) => write!(f, "{command:?}"),
             Content::Unreadable(bytes) => write!(f, "{}", bytes.escape_ascii()),
         }

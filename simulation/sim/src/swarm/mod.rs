@@ -17,7 +17,7 @@ use tenure_sim_cluster::{
     CERTAIN_PPM, ClusterPlan, DiskPlan, FaultPlan, Modes, NetworkPlan, Random,
 };
 
-use crate::plan::{ClientPlan, Plan, Weights};
+use crate::plan::{ClientPlan, Plan, RetryPlan, Weights};
 
 const MILLISECOND_US: u64 = 1_000;
 const SECOND_US: u64 = 1_000_000;
@@ -59,6 +59,8 @@ impl Plan {
             convergence_within_us: 100 * SECOND_US + 3_000 * round_trip_us,
             clients,
             sessions: random.pick(&[0, 1, 100]),
+            retries: retry_plan(&mut Random::stream(seed, "retry plan")),
+            has_old_library: Random::stream(seed, "library level").chance(CERTAIN_PPM / 5),
             watchers: random.pick(&[0, 1, 4]),
             lease_clients: random.pick(&[0, 0, 1, 4]),
             zookeeper_clients: random.pick(&[0, 0, 0, 0, 4, 8]),
@@ -190,6 +192,16 @@ fn reconfigure_without_restarts(plan: &mut Plan) {
         at_leader_ppm: 500_000,
         ..FaultPlan::default()
     };
+}
+
+fn retry_plan(random: &mut Random) -> RetryPlan {
+    RetryPlan {
+        key_clients: random.pick(&[0, 2, 100]),
+        key_retention_s: random.pick(&[1, 3, 20]),
+        key_space_bytes: random.pick(&[1_000, 5_000, 30_000]),
+        session_window: random.pick(&[1, 4, 32]),
+        old_form_writes: random.pick(&[0, 5, 50]),
+    }
 }
 
 fn client_plan(random: &mut Random, request_timeout_us: u64, faults_us: u64) -> ClientPlan {

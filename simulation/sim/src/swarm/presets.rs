@@ -49,6 +49,8 @@ impl Plan {
         };
         // These features stay off, so that the speed can be compared with builds that lack them.
         (plan.watchers, plan.lease_clients, plan.sessions, plan.users) = (0, 0, 0, 0);
+        plan.retries.key_clients = 0;
+        plan.has_old_library = false;
         plan.zookeeper_clients = 0;
         plan.has_linearizable_znode_reads = false;
         plan.has_znode_quotas = false;

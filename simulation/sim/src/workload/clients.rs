@@ -1,5 +1,5 @@
 //! The key-value clients. Each makes one request at a time, to any member. A client retries a write
-//! only if it was certainly not executed, or if the client has a session.
+//! only if it was certainly not executed, or if it has a serial number or an idempotency key.
 //!
 //! Requests are random. Each client remembers the latest revision and the last state of each key
 //! that it has seen, which makes comparisons succeed often enough to matter.
@@ -8,19 +8,24 @@ use tenure_sim_cluster::{CERTAIN_PPM, Random};
 use tenure_store::{Command, Relation};
 
 use super::action::Action;
+use super::attempt::WriteName;
 use super::callers::ClientCredentials;
 use super::expected::{Expected, Side};
 use super::keys::{KeyState, MAX_KEYS, OperationId};
+use super::naming::{Session, draw_key, pick_recent};
 use super::operations::Operations;
 use super::response::ClientResponse;
 use super::selection::Selection;
-use crate::plan::{ClientPlan, Plan, Weights};
+use crate::plan::{ClientPlan, Plan, RetryPlan, Weights};
 
 /// The probability that a client retries a write that is safe to retry. The value is also reused
 /// for unrelated random choices, such as whether a read of all keys gets a filter.
 const AGAIN_PPM: u32 = CERTAIN_PPM / 2;
 /// The probability that a comparison uses a relation other than equality.
 const OTHER_RELATION_PPM: u32 = CERTAIN_PPM / 4;
+/// The probability that a client repeats one of its earlier exactly-once writes, and that it gives
+/// a new write the name of another one.
+const REPEAT_PPM: u32 = CERTAIN_PPM / 10;
 /// The maximum delay, in microseconds, before a retry by a probe: a client that tests whether one
 /// member serves requests after the faults have ended.
 const PROBE_AGAIN_US: u64 = 20_000;
@@ -89,16 +94,6 @@ const FIRST_SESSION: i64 = 1 << 40;
 /// `Intervention::Send` starts such clients.
 const FIRST_SENT_SESSION: i64 = 1 << 41;
 
-/// A client's session: a lease and a serial number that the client attaches to its writes, so that
-/// it can retry them safely.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Session {
-    pub(crate) lease: i64,
-    /// Whether the client has been notified that the lease is granted.
-    pub(crate) is_granted: bool,
-    serial: u64,
-}
-
 /// The state of one key-value client.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
@@ -107,6 +102,9 @@ pub(crate) struct Client {
     pub(crate) member: usize,
     pub(crate) purpose: Purpose,
     pub(crate) session: Option<Session>,
+    uses_keys: bool,
+    /// The client's exactly-once writes so far.
+    named: Vec<OperationId>,
     /// The client's credentials, in runs with users.
     pub(crate) badge: Option<ClientCredentials>,
     /// The number of times that a request of a probe has timed out, or the probe has had to free
@@ -123,6 +121,9 @@ pub(crate) struct Clients {
     pub(crate) each: Vec<Client>,
     pub(crate) operations: Operations,
     plan: ClientPlan,
+    retries: RetryPlan,
+    /// The names of all clients' writes that have a fingerprint.
+    names: Vec<WriteName>,
     random: Random,
     has_users: bool,
     has_quota: bool,
@@ -137,20 +138,20 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Creates the clients of `plan`. The first `plan.sessions` clients have a session, which
-    /// deduplicates retried writes. In a run with authentication, all clients have credentials.
+    /// Creates the clients of `plan`. The first `plan.sessions` clients have a session, and the
+    /// last ones may use idempotency keys. In a run with authentication, all have credentials.
     pub(crate) fn new(plan: &Plan, mut random: Random) -> Clients {
-        let Plan { sessions, users, .. } = *plan;
+        let Plan { sessions, users, retries, .. } = *plan;
         let members = plan.cluster.machines();
         let has_users = users > 0;
         let has_quota = plan.cluster.replica.quota_bytes.is_some();
         let plan = plan.clients.clone();
         let each = (0..plan.count).map(|number| {
-            let lease = FIRST_SESSION + number as i64;
-            let session = Session { lease, is_granted: false, serial: 0 };
+            let session = (number < sessions).then(|| Session::new(FIRST_SESSION + number as i64));
+            let uses_keys = plan.count - number <= retries.key_clients;
             let client = Client::new(random.below(members as u64) as usize, Purpose::Load);
             let badge = has_users.then(|| ClientCredentials::for_client(number, users));
-            Client { session: (number < sessions).then_some(session), badge, ..client }
+            Client { session, uses_keys, badge, ..client }
         });
         let each = each.collect();
         let reachable = (0..members).collect();
@@ -159,6 +160,8 @@ impl Clients {
             each,
             operations,
             plan,
+            retries,
+            names: Vec::new(),
             random,
             has_users,
             has_quota,
@@ -196,7 +199,7 @@ impl Clients {
         let number = self.sent(name).unwrap_or_else(|| {
             let lease = FIRST_SENT_SESSION + i64::from(name);
             let number = self.add_errand(member, action);
-            self.each[number].session = Some(Session { lease, is_granted: false, serial: 0 });
+            self.each[number].session = Some(Session::new(lease));
             number
         });
         let client = &mut self.each[number];
@@ -217,9 +220,9 @@ impl Clients {
 
     fn sent(&self, name: u16) -> Option<usize> {
         let lease = FIRST_SENT_SESSION + i64::from(name);
-        self.each
-            .iter()
-            .position(|client| client.session.is_some_and(|session| session.lease == lease))
+        self.each.iter().position(|client| {
+            client.session.as_ref().is_some_and(|session| session.lease == lease)
+        })
     }
 
     /// Stops the clients numbered `probes`, which were testing whether members serve requests.
@@ -246,14 +249,13 @@ impl Clients {
             Waiting::ClientResponse(_) => return None,
             Waiting::Again(operation) => (operation, self.operations.again(operation)),
             Waiting::Idle => {
-                let action = self.next_action(client)?;
-                let session =
-                    self.each[client].session.as_mut().filter(|session| session.is_granted);
-                let serial = session.map(|session| {
-                    session.serial += 1;
-                    (session.lease, session.serial)
-                });
-                self.operations.begin(action, serial)
+                if let Some(operation) = self.late_retry(client) {
+                    (operation, self.operations.again(operation))
+                } else {
+                    let action = self.next_action(client)?;
+                    let name = if action.is_unique() { self.next_name(client) } else { None };
+                    self.operations.begin(action, name)
+                }
             }
         };
         let it = &mut self.each[client];
@@ -264,6 +266,38 @@ impl Clients {
             command,
             member: it.member,
         })
+    }
+
+    /// Now and then picks an earlier write for `client` to send again, however long ago it ended.
+    fn late_retry(&mut self, client: usize) -> Option<OperationId> {
+        let named = &self.each[client].named;
+        if self.closed || named.is_empty() || !self.random.chance(REPEAT_PPM) {
+            return None;
+        }
+        let operation = pick_recent(named, &mut self.random)?;
+        self.choose_member(client);
+        Some(operation)
+    }
+
+    /// Chooses the key or the serial number for the next write of `client`, if it uses either.
+    fn next_name(&mut self, client: usize) -> Option<WriteName> {
+        let Client { session, uses_keys, named, purpose, .. } = &mut self.each[client];
+        let session = session.as_mut().filter(|session| session.is_granted);
+        if *purpose != Purpose::Load || session.is_none() && !*uses_keys {
+            return session.map(Session::next_in_order);
+        }
+        let id = OperationId(self.operations.count() as u32);
+        named.push(id);
+        let random = &mut self.random;
+        if random.chance(REPEAT_PPM) && !self.names.is_empty() {
+            return pick_recent(&self.names, random);
+        }
+        let name = match session.filter(|_| !*uses_keys || random.chance(AGAIN_PPM)) {
+            Some(session) => session.draw(&self.retries, random),
+            None => draw_key(id, &self.retries, random),
+        };
+        self.names.extend(name.has_fingerprint().then_some(name));
+        Some(name)
     }
 
     /// Chooses a client's next operation and, for random load, the member that receives it. Returns
@@ -280,7 +314,7 @@ impl Clients {
             Purpose::ProbeRead => return Some(Action::Get { key: 0 }),
             // A scripted write with a session has to wait until the session is granted.
             Purpose::Errand(action) => {
-                let session = self.each[client].session;
+                let session = self.each[client].session.as_ref();
                 return session.is_none_or(|session| session.is_granted).then_some(action);
             }
             Purpose::Completed | Purpose::GivenUp => return None,
@@ -402,9 +436,9 @@ impl Clients {
                 }
             }
             ClientResponse::Refused => it.badge.iter_mut().for_each(ClientCredentials::forget),
-            // With a session, it is safe to retry a write that may have been executed.
+            // With a name, it is safe to retry a write that may have been executed.
             ClientResponse::Unknown => {
-                if again && self.operations.is_repeatable(id) && !self.closed {
+                if again && self.operations.name(id).is_some() && !self.closed {
                     it.waiting = Waiting::Again(id);
                     self.choose_member_for_again(client);
                 }
@@ -446,6 +480,8 @@ impl Client {
             member,
             purpose,
             session: None,
+            uses_keys: false,
+            named: Vec::new(),
             badge: None,
             wasted_attempts: 0,
             seen_revision: 1,

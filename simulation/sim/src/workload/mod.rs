@@ -2,6 +2,7 @@
 //! the responses.
 
 mod action;
+mod attempt;
 pub(crate) mod auth_admins;
 mod callers;
 mod claims;
@@ -9,6 +10,7 @@ mod clients;
 mod expected;
 mod keys;
 pub(crate) mod lease_clients;
+mod naming;
 mod needs;
 mod operations;
 mod outcome;
@@ -20,6 +22,7 @@ mod watchers;
 mod zookeeper;
 
 pub use action::Action;
+pub use attempt::{Attempt, Fate, WriteName};
 pub(crate) use auth_admins::AuthAdmins;
 pub(crate) use callers::root;
 pub use claims::LockStep;

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tenure_raft::{Configuration, Payload};
 use tenure_replica::command_bytes;
-use tenure_store::{Caller, CallerCommand, Command, SessionCommand};
+use tenure_store::{Caller, CallerCommand, Command};
 
 use super::action::Action;
+use super::attempt::{Attempt, WriteName};
 use super::keys::OperationId;
 
 /// The decoded content of a log entry.
@@ -18,9 +19,8 @@ pub enum Content {
     Nothing,
     /// A membership configuration.
     Configuration(Configuration),
-    /// A client's write, with the session id and serial number that deduplicate its retries, if it
-    /// has them.
-    Operation(OperationId, Action, Option<(i64, u64)>),
+    /// A client's write, with the facts of this attempt if it is an exactly-once write.
+    Operation(OperationId, Action, Option<Attempt>),
     /// A command that cannot be traced to a single operation, such as a compaction, a lease command
     /// or a command that members create themselves.
     Command(Box<Command>),
@@ -32,9 +32,8 @@ pub enum Content {
 #[derive(Clone, Debug)]
 pub(crate) struct Operations {
     actions: Vec<Action>,
-    /// For each operation, the session id and serial number that deduplicate its retries, if it has
-    /// them.
-    serials: Vec<Option<(i64, u64)>>,
+    /// For each operation, the name that deduplicates its retries, if it has one.
+    names: Vec<Option<WriteName>>,
     by_command: BTreeMap<Bytes, OperationId>,
     /// The caller of each operation's latest authenticated request.
     callers: BTreeMap<OperationId, Caller>,
@@ -45,22 +44,22 @@ impl Operations {
     pub(crate) fn new(value_bytes: usize) -> Operations {
         Operations {
             actions: Vec::new(),
-            serials: Vec::new(),
+            names: Vec::new(),
             by_command: BTreeMap::new(),
             callers: BTreeMap::new(),
             value_bytes,
         }
     }
 
-    /// Records a new operation. Returns its id and, for a write, its command. `serial` is the
-    /// session id and serial number, with which the write can be retried safely.
+    /// Records a new operation. Returns its id and, for a write, its command. With a `name`, the
+    /// write can be retried safely.
     pub(crate) fn begin(
         &mut self,
         action: Action,
-        serial: Option<(i64, u64)>,
+        name: Option<WriteName>,
     ) -> (OperationId, Option<Command>) {
         let id = OperationId(self.actions.len() as u32);
-        self.serials.push(if action.is_unique() { serial } else { None });
+        self.names.push(name.filter(|_| action.is_unique()));
         let command = self.command_of(id, action);
         if action.is_unique()
             && let Some(command) = &command
@@ -78,29 +77,27 @@ impl Operations {
         self.command_of(id, self.action(id))
     }
 
-    /// Whether the operation carries a session id and a serial number, so that it can be retried
-    /// even if it may have been executed.
-    pub(crate) fn is_repeatable(&self, id: OperationId) -> bool {
-        self.serials[id.0 as usize].is_some()
+    /// The operation's key or serial number, with which it can be retried even if it may have been
+    /// executed.
+    pub(crate) fn name(&self, id: OperationId) -> Option<WriteName> {
+        self.names[id.0 as usize]
     }
 
     fn command_of(&self, id: OperationId, action: Action) -> Option<Command> {
         let command = action.to_command(id, self.value_bytes)?;
-        Some(match self.serials[id.0 as usize] {
-            Some((session, serial)) => Command::Sessions(SessionCommand {
-                session,
-                serial,
-                check: None,
-                command: Box::new(command),
-            }),
+        Some(match self.name(id) {
+            Some(name) => name.wrap(command),
             None => command,
         })
     }
 
     /// The latest write that a client has begun with the session id `session`.
     pub(crate) fn last_of(&self, session: i64) -> Option<OperationId> {
-        let is_its = |serial: &Option<(i64, u64)>| serial.is_some_and(|(of, _)| of == session);
-        self.serials.iter().rposition(is_its).map(|number| OperationId(number as u32))
+        let is_its = |name: &Option<WriteName>| match name {
+            Some(WriteName::Serial { session: of, .. }) => *of == session,
+            Some(WriteName::Key { .. }) | None => false,
+        };
+        self.names.iter().rposition(is_its).map(|number| OperationId(number as u32))
     }
 
     /// The request of an operation.
@@ -124,7 +121,7 @@ impl Operations {
     }
 
     /// Decodes an entry's payload into the caller on whose behalf it was proposed, if any, and its
-    /// content.
+    /// content, which has no [`Attempt`] yet.
     pub(crate) fn content_of(&self, payload: &Payload) -> (Option<Caller>, Content) {
         let bytes = match payload {
             Payload::Empty => return (None, Content::Nothing),
@@ -150,6 +147,6 @@ impl Operations {
 
     fn operation_of(&self, command: &[u8]) -> Option<Content> {
         let id = *self.by_command.get(command)?;
-        Some(Content::Operation(id, self.action(id), self.serials[id.0 as usize]))
+        Some(Content::Operation(id, self.action(id), None))
     }
 }

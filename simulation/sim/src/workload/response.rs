@@ -57,7 +57,9 @@ impl ClientResponse {
         match response {
             Response::Written { result: Err(Rejection::User(_)), .. }
             | Response::Read { result: Err(Rejection::User(_)), .. } => ClientResponse::Refused,
-            Response::Written { result: Err(Rejection::NoSpace), .. } => ClientResponse::NotDone,
+            Response::Written {
+                result: Err(Rejection::NoSpace | Rejection::SerialReused), ..
+            } => ClientResponse::NotDone,
             Response::Written { result, revision } => {
                 let pair =
                     outcome_of(action, result, revision).and_then(|outcome| outcome.pair(id));

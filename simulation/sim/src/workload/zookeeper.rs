@@ -135,7 +135,7 @@ impl ZooKeeperClient {
     /// Opens a connection, and returns its handshake.
     pub(crate) fn connect(&mut self, id: u64, now_us: u64) -> Frame {
         self.link = Some(Link { id, is_open: false, heard_us: now_us, in_flight: 0 });
-        // Only a client that has given up its session can get a read-only one.
+        // The owner of an ephemeral znode must give up its session to get a read-only one.
         if self.accepts_read_only && self.random.chance(CERTAIN_PPM / 4) {
             (self.session, self.watches) = Default::default();
         }

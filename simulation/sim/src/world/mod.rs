@@ -7,24 +7,27 @@ mod front_end;
 pub(crate) mod healing;
 pub(crate) mod interventions;
 pub(crate) mod quiescence;
+mod reference;
 
 use bytes::Bytes;
-use tenure_kv::{Kv, Notification, ValueCache, ValueOptions};
-use tenure_raft::{ClusterTime, Entry, Index, Payload, Time};
-use tenure_replica::{AnyOutput, Notice, RecoveryError, RequestId, command_bytes};
+use tenure_kv::{Kv, Notification, ValueCache, ValueOptions, Written};
+use tenure_raft::{Entry, Index, Time};
+use tenure_replica::{AnyOutput, LibraryLevel, Notice, RecoveryError, RequestId};
 use tenure_sim_cluster::history::History;
 use tenure_sim_cluster::{AnyReply, Cluster, Hosted, Launch, Random, Workload};
-use tenure_store::{Caller, ClusterCommand, Command, PutRequest, Rejection, Store};
+use tenure_store::{Caller, ClusterCommand, Command, PutRequest, Rejection};
 
 use self::clients::zookeeper::{self, ZooKeeper};
 use self::clients::{requests, users, waiting};
 use self::event::{Event, Packet};
 use self::front_end::{FrontEnd, Process, Waiter};
+use self::reference::Reference;
 use crate::observation::{Activity, Observation};
 use crate::observers::Observers;
 use crate::plan::Plan;
 use crate::workload::{
-    AuthAdmins, ClientResponse, Clients, Content, LeaseClients, TenantAdmin, Watchers,
+    Attempt, AuthAdmins, ClientResponse, Clients, Content, Fate, LeaseClients, TenantAdmin,
+    Watchers, WriteName,
 };
 
 /// The complete state of a simulation.
@@ -41,9 +44,7 @@ pub(crate) struct KvWorkload {
     zookeeper: ZooKeeper,
     auth_admins: AuthAdmins,
     tenant_admin: TenantAdmin,
-    /// In runs with a quota, a real store that has applied all committed entries. It determines
-    /// which entries the quota rejects, since the checkers' model does not track sizes.
-    quota_store: Option<Store>,
+    reference: Reference,
     pub(crate) observers: Observers,
 }
 
@@ -57,9 +58,33 @@ impl KvWorkload {
             zookeeper: ZooKeeper::new(&plan),
             auth_admins: AuthAdmins::new(plan.users, plan.clients.keys, stream("auth admins")),
             tenant_admin: TenantAdmin::new(&plan, stream("tenant admin")),
-            quota_store: plan.cluster.replica.quota_bytes.map(|_| Store::new()),
+            reference: Reference::new(),
             observers: Observers::new(&plan),
             plan,
+        }
+    }
+
+    /// Applies a newly committed entry to the reference if the run depends on its result, and adds
+    /// that result to the entry's `content`.
+    fn decide(&mut self, entry: &Entry, content: &mut Content, history: &History) {
+        let name = match content {
+            Content::Operation(id, ..) => self.clients.operations.name(*id),
+            _ => None,
+        };
+        let has_quota = self.plan.cluster.replica.quota_bytes.is_some();
+        let awaits_levels = self.plan.keeps_old_library() && !self.reference.has_levels();
+        if name.is_none() && !has_quota && !awaits_levels {
+            return;
+        }
+        self.reference.catch_up(history);
+        let has_key = matches!(name, Some(WriteName::Key { .. }));
+        let kept_bytes = has_key.then(|| self.reference.kept_bytes(entry)).flatten().unwrap_or(0);
+        let Some(result) = self.reference.apply(entry.clone(), history) else { return };
+        if has_quota && matches!(result, Ok(Written { result: Err(Rejection::NoSpace), .. })) {
+            *content = Content::Command(Box::new(Command::Cluster(ClusterCommand::NoSpace)));
+        } else if let (Content::Operation(.., attempt), Some(name)) = (content, name) {
+            let fate = Fate::from_result(&result).expect("the cluster has exactly-once writes");
+            *attempt = Some(Attempt { name, fate, kept_bytes });
         }
     }
 }
@@ -88,8 +113,15 @@ impl Workload for KvWorkload {
     type Event = Event;
     type Activity<'a> = Activity<'a>;
 
-    fn start(&mut self, launch: Launch, random: &mut Random) -> Result<Process, RecoveryError> {
+    fn start(&mut self, mut launch: Launch, random: &mut Random) -> Result<Process, RecoveryError> {
         let plan = &self.plan;
+        // A new cluster adopts the level of its first leader, so nobody is upgraded before that.
+        let is_first = launch.start.record.identity.member_id.as_u64() == 1;
+        if plan.keeps_old_library()
+            && (is_first || !self.reference.has_levels() || random.chance(200_000))
+        {
+            launch.start.options.library_level = LibraryLevel::FIRST;
+        }
         // These options differ between members and starts, since state hashes must not depend on
         // them.
         let (threshold_bytes, file_bytes, cache_bytes) = if plan.has_value_files {
@@ -135,8 +167,14 @@ impl Workload for KvWorkload {
         }
     }
 
-    fn on_reply(world: &mut World, member: usize, request: RequestId, reply: AnyReply, _: Index) {
-        requests::on_reply(world, member, request, reply.map(AnyOutput::downcast::<Kv>));
+    fn on_reply(
+        world: &mut World,
+        member: usize,
+        request: RequestId,
+        reply: AnyReply,
+        index: Index,
+    ) {
+        requests::on_reply(world, member, request, reply.map(AnyOutput::downcast::<Kv>), index);
     }
 
     fn observe(&mut self, at_us: u64, history: &History, observation: &Observation<'_>) {
@@ -167,13 +205,12 @@ impl Workload for KvWorkload {
 
     fn on_committed(world: &mut World, entry: &Entry) {
         let &Entry { id, time, ref payload } = entry;
-        let KvWorkload { clients, quota_store, .. } = &mut world.workload;
-        let (caller, mut content) = clients.operations.content_of(payload);
-        if quota_store.as_mut().is_some_and(|store| finds_no_space(store, time, payload)) {
-            content = Content::Command(Box::new(Command::Cluster(ClusterCommand::NoSpace)));
-        }
+        let workload = &mut world.workload;
+        let (caller, mut content) = workload.clients.operations.content_of(payload);
+        workload.decide(entry, &mut content, &world.history);
         let caller = caller.as_ref();
-        let state_bytes = quota_store.as_ref().map(Store::size_bytes);
+        let quota_bytes = workload.plan.cluster.replica.quota_bytes;
+        let state_bytes = quota_bytes.map(|_| workload.reference.store().size_bytes());
         let content = &content;
         report(world, Activity::Committed { entry: id, time, caller, content, state_bytes });
     }
@@ -242,17 +279,4 @@ impl Workload for KvWorkload {
     fn allows_overlapping_transfers(&self) -> bool {
         !self.plan.is_calm()
     }
-}
-
-/// Applies the next committed entry to `store`, and returns whether it is rejected because the
-/// state exceeds its size quota. The checker `quota` verifies those rejections.
-fn finds_no_space(store: &mut Store, time: ClusterTime, payload: &Payload) -> bool {
-    let index = store.applied_index() + 1;
-    let command = if let Payload::Command(bytes) = payload { command_bytes(bytes) } else { None };
-    let Some(command) = command.and_then(|bytes| Command::decode(&bytes).ok()) else {
-        store.apply_nothing(index);
-        return false;
-    };
-    store.set_time(time.0);
-    store.apply_without_response(index, &command).result == Err(Rejection::NoSpace)
 }

@@ -3,7 +3,7 @@
 //! behaviour numbers from `docs/internals/behaviours.md`. The checkers verify the rules; each test
 //! checks that its scenario has occurred.
 
-use tenure_sim::{FaultPlan, Mark, Plan, Report};
+use tenure_sim::{FaultPlan, Mark, Plan, Report, RetryPlan};
 
 use crate::search::reach;
 
@@ -31,12 +31,29 @@ fn play(marks: &[Mark], change: impl Fn(&mut Plan)) -> Vec<Report> {
 }
 
 /// A write is executed only once, even if its client retries it at any member after an unknown
-/// outcome. All clients attach a session id and a serial number, which deduplicate retries.
+/// outcome. All clients attach a serial number or an idempotency key, which deduplicate retries.
 #[test]
 fn l2_write_retried_until_acknowledged_is_executed_once() {
-    let marks = [Mark::Unknown, Mark::ProcessCrashed, Mark::Partitioned];
+    let marks = [
+        Mark::Unknown,
+        Mark::ProcessCrashed,
+        Mark::Partitioned,
+        Mark::KeyReplayed,
+        Mark::KeyReused,
+        Mark::KeySpaceFull,
+        Mark::SerialReplayed,
+        Mark::SerialReused,
+        Mark::SerialTooOld,
+    ];
     play(&marks, |plan| {
         plan.sessions = 100;
+        plan.retries = RetryPlan {
+            key_clients: 3,
+            key_retention_s: 3,
+            key_space_bytes: 1_000,
+            session_window: 2,
+            old_form_writes: 5,
+        };
         plan.clients.timeout_us = plan.cluster.replica.raft.election_timeout_us;
         plan.cluster.network.loss_ppm = 50_000;
     });

@@ -53,8 +53,9 @@ pub(crate) struct ChangeProvenance {
     heard_us: BTreeMap<(NodeId, NodeId), u64>,
     /// The time at which each member last finished handling its input.
     settled_us: BTreeMap<NodeId, u64>,
-    /// The `MemberInfo`, such as the name, that each member proposes for itself at every start.
-    said: BTreeMap<NodeId, MemberInfo>,
+    /// The `MemberInfo`, such as the name, that each member proposes for itself at every start. It
+    /// changes with the member's release, and a proposal may arrive after the next start.
+    said: BTreeMap<NodeId, Vec<MemberInfo>>,
 }
 
 impl Checker for ChangeProvenance {
@@ -84,7 +85,7 @@ impl Checker for ChangeProvenance {
                 let id = member.id();
                 self.pending.retain(|(asked, _), _| *asked != id);
                 self.heard_us.retain(|(hearer, _), _| *hearer != id);
-                self.said.extend(member.replica.own_info().map(|info| (id, info.clone())));
+                self.said.entry(id).or_default().extend(member.replica.own_info().cloned());
             }
             Observation::Raft { member, event } => return self.on_event(moment, member, event),
             _ => {}
@@ -264,11 +265,12 @@ impl ChangeProvenance {
         let known = infos(before);
         let is_told = |(id, info): (&NodeId, &MemberInfo)| {
             let MemberInfo { peer_urls, directory_id, election_priority, .. } = known[id].clone();
-            let told = self.said.get(id).map(|said| {
+            let mut told = self.said.get(id).into_iter().flatten().map(|said| {
                 let directory_id = directory_id.or(said.directory_id);
+                let peer_urls = peer_urls.clone();
                 MemberInfo { peer_urls, directory_id, election_priority, ..said.clone() }
             });
-            *info == known[id] || Some(info) == told.as_ref()
+            *info == known[id] || told.any(|told| told == *info)
         };
         before.has_same_members(next) && infos(next).iter().all(is_told)
     }
@@ -521,7 +523,7 @@ mod tests {
         let known = MemberInfo { peer_urls, ..MemberInfo::default() };
         let before = with_info(&configuration(&[(1, 1), (2, 1)], &[]), 2, &known);
         let mut provenance = ChangeProvenance::default();
-        provenance.said.insert(node(2), said.clone());
+        provenance.said.insert(node(2), vec![said.clone()]);
         let checker = |info: MemberInfo| {
             let next = with_info(&before, 2, &info);
             provenance

@@ -5,6 +5,7 @@ pub(super) mod calm;
 pub(super) mod change_provenance;
 pub(super) mod change_responses;
 pub(super) mod convergence;
+pub(super) mod library_level;
 pub(super) mod membership;
 pub(super) mod read_replicas;
 pub(super) mod recovery;

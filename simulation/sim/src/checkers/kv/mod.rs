@@ -1,5 +1,5 @@
 //! Checkers of the key-value service, mostly based on sequential models: operations, watches,
-//! leases, permissions, quotas and values on disk.
+//! retries, leases, permissions, quotas and values on disk.
 
 mod lease_model;
 pub(super) mod leases;
@@ -9,6 +9,7 @@ pub(super) mod permissions;
 pub(super) mod prefix_usage;
 pub(super) mod quota;
 mod quota_model;
+pub(super) mod retries;
 pub(super) mod user_model;
 pub(super) mod values;
 pub(super) mod watches;

@@ -1,20 +1,19 @@
 //! A minimal reference model of the store: for every key, the list of all its versions.
 //!
 //! It executes the committed log in order, each entry once, and remembers the revision after each
-//! index. So it knows the correct state at any index, without any of the store's code.
+//! index. So it knows the correct state at any index, without any of the store's code. The
+//! checker `retries` judges which attempts of an exactly-once write are executed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use tenure_store::{
-    Caller, ClusterCommand, Command, KeyCommand, QuotaCommand, Rejection, SESSION_WINDOW,
-};
+use tenure_store::{Caller, ClusterCommand, Command, KeyCommand, QuotaCommand, Rejection};
 
 use super::lease_model::{LeaseModel, Misplaced};
 use super::quota_model::{QuotaModel, Usage, rejection};
 use super::user_model::UserModel;
 use crate::workload::{
-    self, Action, Content, Expected, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View, name_of,
+    self, Action, Attempt, Content, Expected, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View,
+    WriteName, name_of,
 };
 
 /// One version of a key: its state from `revision` on, or `None` if it was deleted.
@@ -32,9 +31,6 @@ pub(crate) struct Model {
     revisions: Vec<i64>,
     /// The log index and the compact revision of each compaction that succeeded.
     compactions: Vec<(u64, i64)>,
-    /// For each client session, the serial numbers of its writes that have a final result.
-    /// They are used to detect duplicates.
-    serials: BTreeMap<i64, BTreeSet<u64>>,
     leases: LeaseModel,
     users: UserModel,
     quotas: QuotaModel,
@@ -49,7 +45,6 @@ impl Default for Model {
             keys: vec![Vec::new(); usize::from(MAX_KEYS)],
             revisions: vec![1],
             compactions: vec![(0, -1)],
-            serials: BTreeMap::new(),
             leases: LeaseModel::default(),
             users: UserModel::default(),
             quotas: QuotaModel::default(),
@@ -82,7 +77,11 @@ impl Model {
     /// to a session (a lease used to deduplicate retries), the caller must also own that lease.
     pub(crate) fn allows(&self, caller: Option<&Caller>, content: &Content) -> bool {
         let is_foreign = match content {
-            Content::Operation(_, _, Some((session, _))) if self.users.is_enabled() => {
+            Content::Operation(
+                _,
+                _,
+                Some(Attempt { name: WriteName::Serial { session, .. }, .. }),
+            ) if self.users.is_enabled() => {
                 // Only root may use a session without an owner.
                 let is_roots =
                     self.users.is_unlimited(caller) && !self.leases.is_foreign(*session, None);
@@ -97,21 +96,12 @@ impl Model {
     pub(crate) fn take(&mut self, caller: Option<&Caller>, content: &Content, time_us: u64) {
         match content {
             _ if !self.allows(caller, content) => self.skip(),
-            Content::Operation(_, _, Some(serial)) if !self.is_due(*serial) => self.skip(),
+            Content::Operation(_, _, Some(attempt)) if !attempt.fate.is_executed() => self.skip(),
             Content::Operation(id, action, _) => drop(self.attempt(*action, *id)),
             // Commands that should not be in the log are reported by the checker `operations`.
             Content::Command(command) => drop(self.execute_command(command, caller, time_us)),
             Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => self.skip(),
         }
-    }
-
-    /// Deduplicates a client's retries: records a write's serial number within its session, and
-    /// returns whether the write is to be executed. It is skipped if the number was seen before, or
-    /// lags the session's highest number by `SESSION_WINDOW` or more.
-    pub(crate) fn is_due(&mut self, (session, serial): (i64, u64)) -> bool {
-        let serials = self.serials.entry(session).or_default();
-        let latest = serials.last().copied().unwrap_or_default();
-        serials.insert(serial) && latest.saturating_sub(serial) < SESSION_WINDOW
     }
 
     /// Advances by one entry that leaves the revision unchanged.
@@ -134,11 +124,9 @@ impl Model {
                 self.quotas.set(prefix, *limits);
                 self.skip();
             }
-            // A session's write that was refused for lack of space.
-            Command::Sessions(once)
-                if *once.command == Command::Cluster(ClusterCommand::NoSpace) =>
-            {
-                self.skip();
+            // An exactly-once write that was refused for lack of space, unless it is a retry.
+            _ if command.repeated() == Some(&Command::Cluster(ClusterCommand::NoSpace)) => {
+                self.skip()
             }
             Command::Users(command) => {
                 self.users.execute(command);
@@ -407,16 +395,6 @@ impl Model {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn session_rejects_duplicate_and_too_old_serial_numbers() {
-        let mut model = Model::default();
-        let due = [1, 1, 3, 2, 34, 3, 4].map(|serial| model.is_due((7, serial)));
-        assert_eq!(due, [true, false, true, true, true, false, true]);
-        assert!(!Model { serials: model.serials.clone(), ..Model::default() }.is_due((7, 2)));
-        model.is_due((7, 50));
-        assert!(!model.is_due((7, 18)) && model.is_due((7, 19)));
-    }
 
     #[test]
     fn model_can_be_read_at_an_earlier_index() {

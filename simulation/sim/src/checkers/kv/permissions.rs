@@ -15,7 +15,7 @@ use crate::checkers::judge::Judge;
 use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Observation};
 use crate::rule::Rule;
-use crate::workload::{Action, Content, OperationId, Response};
+use crate::workload::{Action, Content, Fate, OperationId, Response, WriteName};
 
 /// Whether a write was allowed or refused, according to the permissions at its log entry. A retried
 /// write may have several entries, so both flags may be set.
@@ -23,9 +23,10 @@ use crate::workload::{Action, Content, OperationId, Response};
 struct Decided {
     allowed: bool,
     refused: bool,
-    /// Whether the write is in a session. It may then also be refused because its caller does not
-    /// own the session, which the checker `operations` models.
-    has_session: bool,
+    /// Whether the write has a key or a serial number. It may then also be refused because its
+    /// caller does not own the session, which the checker `operations` models, or at an entry that
+    /// only looks up its result while there is no space.
+    is_repeatable: bool,
 }
 
 /// Tracks the users and roles at each log index, and checks that each read or write is allowed or
@@ -43,6 +44,7 @@ impl Checker for Permissions {
         match observation {
             _ if moment.plan.users == 0 => {}
             Observation::Workload(Activity::Committed { entry, caller, content, .. }) => {
+                self.check_attempt(judge, entry.index.0, *caller, content)?;
                 self.on_committed(entry.index.0, *caller, content);
             }
             Observation::Workload(Activity::Responded {
@@ -81,12 +83,34 @@ impl Permissions {
         later.checked_sub(1).map(|last| self.states[last].1.clone()).unwrap_or_default()
     }
 
+    /// Checks that each attempt of an exactly-once write needs the permissions, also a replay.
+    fn check_attempt(
+        &self,
+        judge: &Judge,
+        index: u64,
+        caller: Option<&Caller>,
+        content: &Content,
+    ) -> CheckResult {
+        let Content::Operation(id, action, Some(attempt)) = content else { return Ok(()) };
+        let is_allowed = self.at(index).allows(caller, content);
+        let holds = match (attempt.name, attempt.fate) {
+            (WriteName::Key { .. }, Fate::Denied) => !is_allowed,
+            // The table of keys refuses a write before the store sees it.
+            (WriteName::Key { .. }, Fate::Reused | Fate::Full) | (_, Fate::Denied) => return Ok(()),
+            _ => is_allowed,
+        };
+        judge.require(Rule::Permissions, holds, || {
+            let fate = attempt.fate;
+            format!("{id} ({action:?}) of {caller:?} is {fate:?} at {index}; allowed: {is_allowed}")
+        })
+    }
+
     fn on_committed(&mut self, index: u64, caller: Option<&Caller>, content: &Content) {
         let users = self.at(index);
         let is_allowed = users.allows(caller, content);
         if let Content::Operation(id, ..) = content {
             let decided = self.writes.entry(*id).or_default();
-            decided.has_session |= matches!(content, Content::Operation(_, _, Some(_)));
+            decided.is_repeatable |= matches!(content, Content::Operation(_, _, Some(_)));
             decided.allowed |= is_allowed;
             decided.refused |= !is_allowed;
         }
@@ -118,8 +142,8 @@ impl Permissions {
             return Ok(());
         };
         match result {
-            Err(Rejection::User(_)) if decided.has_session && !decided.refused => {
-                judge.skip(Rule::Permissions, "the session may be another user's");
+            Err(Rejection::User(_)) if decided.is_repeatable && !decided.refused => {
+                judge.skip(Rule::Permissions, "the refusal may concern the session or a lookup");
                 Ok(())
             }
             Err(Rejection::User(why)) => judge.require(Rule::Permissions, decided.refused, || {
@@ -127,6 +151,8 @@ impl Permissions {
             }),
             // Nothing was executed, so the user's permissions do not matter.
             Err(Rejection::NoSpace) => Ok(()),
+            // These may come from a lookup. `check_attempt` has judged the write's own entries.
+            Err(Rejection::SerialReused | Rejection::SerialTooOld) => Ok(()),
             _ => judge.require(Rule::Permissions, decided.allowed, || {
                 format!("{id} ({action:?}) is answered {result:?}, and its user may not do that")
             }),

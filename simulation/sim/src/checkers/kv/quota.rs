@@ -59,6 +59,8 @@ pub(crate) struct Quota {
     members: BTreeMap<NodeId, Known>,
     /// Whether an entry that sets the quota is committed.
     is_set: bool,
+    /// The exactly-once writes. A member without space accepts one, to look up its earlier result.
+    repeatable: BTreeSet<OperationId>,
 }
 
 impl Checker for Quota {
@@ -77,8 +79,11 @@ impl Checker for Quota {
                 state_bytes: Some(bytes),
                 ..
             }) => return self.on_committed(judge, entry.index.0, content, bytes, quota_bytes),
+            Observation::Workload(Activity::Invoked { operation, name: Some(_), .. }) => {
+                self.repeatable.insert(*operation);
+            }
             Observation::Workload(Activity::Accepted { member, operation, action })
-                if may_put(*action) =>
+                if may_put(*action) && !self.repeatable.contains(operation) =>
             {
                 let known = self.members.entry(*member).or_default();
                 if known.is_full {

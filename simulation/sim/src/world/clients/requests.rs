@@ -1,12 +1,13 @@
 //! Requests of clients, and the members' responses.
 
 use tenure_kv::{Kv, KvReplica, ReadPoint, Written};
+use tenure_raft::Index;
 use tenure_replica::{Failure, FileId, RequestId};
 use tenure_store::{Access, HasValues, Rejection};
 
 use crate::observation::Activity;
 use crate::observation::Reply;
-use crate::workload::{Action, ClientResponse, OperationId, Request, Response, Waiting};
+use crate::workload::{Action, ClientResponse, Fate, OperationId, Request, Response, Waiting};
 use crate::world::clients::users::in_name_of;
 use crate::world::clients::{waiting, zookeeper};
 use crate::world::event::Event;
@@ -24,8 +25,8 @@ pub(crate) fn act(world: &mut World, client: usize) {
     let Some(request) = world.workload.clients.act(client) else { return };
     let Request { operation, action, member, .. } = request;
     let member = world.members[member].id;
-    let is_repeatable = world.workload.clients.operations.is_repeatable(operation);
-    let invoked = Activity::Invoked { client, operation, action, member, is_repeatable };
+    let name = world.workload.clients.operations.name(operation);
+    let invoked = Activity::Invoked { client, operation, action, member, name };
     report(world, invoked);
     world.schedule(world.workload.clients.timeout_us(), Event::Timeout { client, operation });
     if !world.network.loses() {
@@ -58,7 +59,14 @@ pub(crate) fn on_request(world: &mut World, client: usize, request: Request) {
         world.workload.clients.operations.set_caller(operation, caller);
     }
     let number = match command {
-        Some(command) => process.replica.propose::<Kv>(now, &in_name_of(caller, command)),
+        Some(command) => {
+            let write = in_name_of(caller.clone(), command);
+            let name = world.workload.clients.operations.name(operation);
+            match name.and_then(|name| name.conditions(caller.as_ref(), &write)) {
+                Some(conditions) => process.replica.propose_if::<Kv>(now, &write, conditions),
+                None => process.replica.propose::<Kv>(now, &write),
+            }
+        }
         None if action.is_linearizable() => process.replica.read(now),
         None => {
             let state = process.replica.store().snapshot();
@@ -70,12 +78,14 @@ pub(crate) fn on_request(world: &mut World, client: usize, request: Request) {
     world.wake(member);
 }
 
-/// Routes a replica's reply to the client or operator that waits for it.
+/// Routes a replica's reply to the client or operator that waits for it. `index` is that of the
+/// request's entry, if the reply comes from applying it.
 pub(crate) fn on_reply(
     world: &mut World,
     member: usize,
     number: RequestId,
     reply: tenure_replica::Reply<Written>,
+    index: Index,
 ) {
     let has_failed =
         matches!(reply, tenure_replica::Reply::Write(Err(_)) | tenure_replica::Reply::Read(Err(_)));
@@ -87,7 +97,7 @@ pub(crate) fn on_reply(
         tenure_replica::Reply::Write(outcome) => {
             if let Some(batch) = process.front_end.renewing.remove(&number) {
                 for (renewal, kept) in process.front_end.renewals.finish(batch, outcome) {
-                    deliver(world, member, renewal, Reply::KeepAlive(kept));
+                    deliver(world, member, renewal, Reply::KeepAlive(kept), index);
                 }
                 return;
             }
@@ -98,10 +108,10 @@ pub(crate) fn on_reply(
         }
         tenure_replica::Reply::Change(outcome) => Reply::Change(outcome),
     };
-    deliver(world, member, number, reply);
+    deliver(world, member, number, reply, index);
 }
 
-fn deliver(world: &mut World, member: usize, number: RequestId, reply: Reply) {
+fn deliver(world: &mut World, member: usize, number: RequestId, reply: Reply, index: Index) {
     let process = world.process(member);
     if let Some(asked) = process.front_end.leases.remove(&number) {
         if let Some(client) = waiting::on_lease_completed(world, member, number, asked, &reply) {
@@ -114,28 +124,26 @@ fn deliver(world: &mut World, member: usize, number: RequestId, reply: Reply) {
         return;
     };
     let action = world.workload.clients.operations.action(operation);
+    let attempt = match (&reply, world.workload.clients.operations.name(operation)) {
+        (Reply::Write(result), Some(_)) => Fate::from_result(result).map(|fate| (index, fate)),
+        _ => None,
+    };
+    let waiter = Waiter { client, operation };
     match reply {
         Reply::Write(Ok(written)) => {
             // The server also finalizes the response before it sends it.
             let mut result = written.result.and_then(|response| Ok(response.settled()?));
             if !load(world, member, &mut result) {
-                return respond(
-                    world,
-                    member,
-                    client,
-                    operation,
-                    action,
-                    Response::Failed(Failure::TimedOut),
-                );
+                return respond(world, member, waiter, Response::Failed(Failure::TimedOut), None);
             }
             let response = Response::Written { result: &result, revision: written.revision };
-            respond(world, member, client, operation, action, response);
+            respond(world, member, waiter, response, attempt);
         }
         Reply::Read(Ok(ReadPoint { state, .. })) => {
             respond_to_read(world, member, client, operation, action, &state);
         }
         Reply::Write(Err(failure)) | Reply::Read(Err(failure)) => {
-            respond(world, member, client, operation, action, Response::Failed(failure));
+            respond(world, member, waiter, Response::Failed(failure), attempt);
         }
         Reply::Change(_) | Reply::KeepAlive(_) => {
             panic!("that is no response to a client: {reply:?}")
@@ -155,17 +163,12 @@ fn respond_to_read(
     let access = Access::Range { key: &range.key, range_end: &range.range_end };
     let permitted = state.permit(world.workload.clients.operations.caller(operation), access);
     let mut result = permitted.and_then(|()| state.range(&range));
-    if !load(world, member, &mut result) {
-        return respond(
-            world,
-            member,
-            client,
-            operation,
-            action,
-            Response::Failed(Failure::TimedOut),
-        );
-    }
-    respond(world, member, client, operation, action, Response::Read { state, result: &result });
+    let response = if load(world, member, &mut result) {
+        Response::Read { state, result: &result }
+    } else {
+        Response::Failed(Failure::TimedOut)
+    };
+    respond(world, member, Waiter { client, operation }, response, None);
 }
 
 /// Loads the values in a response that are stored in files. Returns `false` if one of them is
@@ -190,14 +193,14 @@ fn load(world: &mut World, member: usize, result: &mut Result<impl HasValues, Re
 fn respond(
     world: &mut World,
     member: usize,
-    client: usize,
-    operation: OperationId,
-    action: Action,
+    Waiter { client, operation }: Waiter,
     response: Response<'_>,
+    attempt: Option<(Index, Fate)>,
 ) {
+    let action = world.workload.clients.operations.action(operation);
     let member = world.members[member].id;
     let caller = world.workload.clients.operations.caller(operation);
-    let responded = Activity::Responded { member, operation, action, caller, response };
+    let responded = Activity::Responded { member, operation, action, caller, response, attempt };
     world.workload.observers.report(world.now_us, &world.history, responded);
     send_response(
         world,

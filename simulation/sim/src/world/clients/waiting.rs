@@ -137,7 +137,7 @@ pub(crate) fn on_lease_completed(
 /// one and its grant is not confirmed yet.
 pub(crate) fn ask_for_session(world: &mut World, client: usize) {
     let Client { session, member, badge, .. } = &mut world.workload.clients.each[client];
-    let Some(session) = session.filter(|session| !session.is_granted) else { return };
+    let Some(session) = session.as_ref().filter(|session| !session.is_granted) else { return };
     let it = &mut world.members[*member];
     let now = it.clock.time_at(world.now_us);
     if it.is_paused() {

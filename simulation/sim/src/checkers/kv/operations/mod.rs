@@ -27,8 +27,8 @@ use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Observation};
 use crate::rule::Rule;
 use crate::workload::{
-    Action, Change, ClientResponse, Content, LockStep, OperationId, Outcome, Response, change_of,
-    is_of_lock, outcome_of, view_of,
+    Action, Attempt, Change, ClientResponse, Content, Fate, LockStep, OperationId, Outcome,
+    Response, WriteName, change_of, is_of_lock, outcome_of, view_of,
 };
 
 /// The state of an operation.
@@ -43,14 +43,15 @@ enum Stage {
 #[derive(Clone, Debug)]
 struct Operation {
     action: Action,
-    /// Whether the write carries a session id and a serial number, which deduplicate retries: it
-    /// may appear in the log several times, and is executed only the first time.
+    /// Whether the write carries a key or a serial number, so that it may appear in the log several
+    /// times. The checker `retries` judges which of those entries may execute it.
     is_repeatable: bool,
     /// The highest log index of any operation that had completed when this operation began. This
     /// operation must not take effect at a lower index.
     floor: u64,
     stage: Stage,
-    executed: Option<(u64, Outcome)>,
+    /// The index and the outcome of each execution. A write is executed again if its key expires.
+    executions: Vec<(u64, Outcome)>,
     /// The log index at which the operation took effect, once a member has responded to it.
     responded_at: Option<u64>,
 }
@@ -82,10 +83,8 @@ impl Checker for Operations {
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         let judge = moment.judge;
         match observation {
-            Observation::Workload(Activity::Invoked {
-                operation, action, is_repeatable, ..
-            }) => {
-                self.on_invoked(*operation, *action, *is_repeatable);
+            Observation::Workload(Activity::Invoked { operation, action, name, .. }) => {
+                self.on_invoked(*operation, *action, name.is_some());
                 Ok(())
             }
             Observation::Workload(Activity::Rejected { operation }) => {
@@ -102,7 +101,7 @@ impl Checker for Operations {
                 self.model.value_bytes = moment.plan.clients.value_bytes;
                 self.on_committed(judge, entry.index.0, time.0, *caller, content)
             }
-            Observation::Workload(Activity::Responded { operation, response, .. }) => {
+            Observation::Workload(Activity::Responded { operation, response, attempt, .. }) => {
                 match *response {
                     Response::Written { result: Err(Rejection::User(_)), .. } => {
                         self.on_not_done(judge, *operation, &"a lack of permissions")
@@ -111,7 +110,8 @@ impl Checker for Operations {
                         self.on_not_done(judge, *operation, &"a lack of space")
                     }
                     Response::Written { result, revision } => {
-                        self.on_written(judge, *operation, result, revision)
+                        let index = attempt.map_or(u64::MAX, |(index, _)| index.0);
+                        self.on_written(judge, *operation, result, revision, index)
                     }
                     Response::Read { state, result } => {
                         self.on_read(judge, *operation, state, result)
@@ -157,7 +157,7 @@ impl Operations {
             is_repeatable,
             floor,
             stage,
-            executed: None,
+            executions: Vec::new(),
             responded_at: None,
         });
     }
@@ -192,10 +192,15 @@ impl Operations {
             })
         };
         match content {
-            Content::Operation(_, _, Some(serial)) if !self.model.is_due(*serial) => {
+            Content::Operation(_, _, Some(attempt)) if !attempt.fate.is_executed() => {
                 self.model.skip();
             }
-            Content::Operation(id, ..) => return self.execute(judge, index, *id),
+            Content::Operation(id, _, attempt) => {
+                self.execute(judge, index, *id)?;
+                if let Some(attempt) = attempt {
+                    return self.check_quota_refusal(judge, *id, *attempt);
+                }
+            }
             Content::Nothing | Content::Configuration(_) => self.model.skip(),
             Content::Command(command) => {
                 let Err(misplaced) = self.model.execute_command(command, caller, time_us) else {
@@ -225,8 +230,9 @@ impl Operations {
 
     fn execute(&mut self, judge: &Judge, index: u64, id: OperationId) -> CheckResult {
         let operation = &mut self.each[id.0 as usize];
-        judge.require(Rule::ExecutedAtMostOnce, operation.executed.is_none(), || {
-            let (before, _) = operation.executed.expect("the rule was broken");
+        let is_due = operation.is_repeatable || operation.executions.is_empty();
+        judge.require(Rule::ExecutedAtMostOnce, is_due, || {
+            let (before, _) = operation.executions[0];
             format!("{id} ({:?}) is executed at {before} and again at {index}", operation.action)
         })?;
         judge.require(Rule::ExecutedAtMostOnce, operation.stage == Stage::Open, || {
@@ -235,32 +241,60 @@ impl Operations {
                 operation.action
             )
         })?;
-        operation.executed = Some((index, self.model.attempt(operation.action, id)));
+        operation.executions.push((index, self.model.attempt(operation.action, id)));
         Ok(())
+    }
+
+    /// Checks that a write which a prefix's quota has just refused leaves its idempotency key
+    /// unused. A session keeps such a refusal as the write's result.
+    fn check_quota_refusal(
+        &mut self,
+        judge: &Judge,
+        id: OperationId,
+        attempt: Attempt,
+    ) -> CheckResult {
+        let last = self.at(id).executions.last();
+        let is_refused = matches!(last, Some((_, Outcome::OverQuota { .. })));
+        let is_unused = is_refused && matches!(attempt.name, WriteName::Key { .. });
+        judge.require(
+            Rule::NewWriteAccepted,
+            is_unused == (attempt.fate == Fate::OverQuota),
+            || {
+                format!(
+                    "{id} is {:?} with {:?}, and the model has {last:?}",
+                    attempt.fate, attempt.name
+                )
+            },
+        )
     }
 
     // ---- Responses ------------------------------------------------------------------------------
 
-    /// Checks a member's response to a write against the model.
+    /// Checks a member's response to a write against the model. The response comes from an entry
+    /// at or below `max_index`.
     fn on_written(
         &mut self,
         judge: &Judge,
         id: OperationId,
         result: &Result<StoreResponse, Rejection>,
         revision: i64,
+        max_index: u64,
     ) -> CheckResult {
         let operation = &mut self.each[id.0 as usize];
         if let Action::Compact { revision: wanted } = operation.action {
             return self.on_compacted(judge, id, wanted, result, revision);
         }
-        // This attempt was in flight for so long that its session's window has moved past it.
-        if operation.is_repeatable && *result == Err(Rejection::SerialTooOld) {
+        // The checker `retries` judges these refusals.
+        if operation.is_repeatable
+            && matches!(result, Err(Rejection::SerialTooOld | Rejection::SerialReused))
+        {
             return Ok(());
         }
-        judge.require(Rule::AcknowledgedWritesPresent, operation.executed.is_some(), || {
+        let executed = operation.executions.iter().rfind(|(index, _)| *index <= max_index).copied();
+        judge.require(Rule::AcknowledgedWritesPresent, executed.is_some(), || {
             format!("{id} ({:?}) is acknowledged and not committed", operation.action)
         })?;
-        let Some((index, expected)) = operation.executed else { return Ok(()) };
+        let Some((index, expected)) = executed else { return Ok(()) };
         let told = match result {
             // The response was too large to be kept for a retry, but its revision must be right.
             Err(Rejection::ResponseNotKept { revision }) if operation.is_repeatable => {
@@ -349,12 +383,12 @@ impl Operations {
     /// and marks it as refused.
     fn on_not_done(&mut self, judge: &Judge, id: OperationId, why: &dyn Debug) -> CheckResult {
         let operation = self.at(id);
-        // In a session, the refusal of this attempt says nothing about earlier attempts.
+        // With a key or a session, the refusal of this attempt says nothing about earlier attempts.
         if operation.is_repeatable {
             return Ok(());
         }
-        judge.require(Rule::ExecutedAtMostOnce, operation.executed.is_none(), || {
-            let (index, _) = operation.executed.expect("the rule was broken");
+        judge.require(Rule::ExecutedAtMostOnce, operation.executions.is_empty(), || {
+            let (index, _) = operation.executions[0];
             format!("{id} ({:?}) was executed at {index}, and fails with {why:?}", operation.action)
         })?;
         operation.refuse();

@@ -49,7 +49,9 @@ impl Fixture {
         let (id, command) = self.put();
         let (verdict, applied) = self.commit(&command);
         verdict.unwrap();
-        self.checker.on_written(&Judge::default(), id, &applied.result, applied.revision).unwrap();
+        self.checker
+            .on_written(&Judge::default(), id, &applied.result, applied.revision, u64::MAX)
+            .unwrap();
         self.checker.on_completed(id);
     }
 
@@ -74,7 +76,8 @@ fn acknowledgement_of_an_uncommitted_write_is_detected() {
             &Judge::default(),
             id,
             &response.result,
-            response.revision
+            response.revision,
+            u64::MAX
         )),
         Rule::AcknowledgedWritesPresent.name()
     );
@@ -113,7 +116,13 @@ fn another_clients_response_is_detected() {
     fixture.commit(&first).0.unwrap();
     let (_, other) = fixture.commit(&second);
     assert_eq!(
-        rule(fixture.checker.on_written(&Judge::default(), one, &other.result, other.revision)),
+        rule(fixture.checker.on_written(
+            &Judge::default(),
+            one,
+            &other.result,
+            other.revision,
+            u64::MAX
+        )),
         Rule::Linearizability.name()
     );
 }
@@ -155,14 +164,14 @@ fn a_compaction_that_is_acknowledged_and_not_committed_is_detected() {
     let (id, command) = fixture.begin(Action::Compact { revision: 2 });
     let told = Ok(StoreResponse::Keys(KeyResponse::Compact));
     assert_eq!(
-        rule(fixture.checker.on_written(&Judge::default(), id, &told, 2)),
+        rule(fixture.checker.on_written(&Judge::default(), id, &told, 2, u64::MAX)),
         Rule::AcknowledgedWritesPresent.name()
     );
     fixture.commit(&command.unwrap()).0.unwrap();
-    assert!(fixture.checker.on_written(&Judge::default(), id, &told, 2).is_ok());
+    assert!(fixture.checker.on_written(&Judge::default(), id, &told, 2, u64::MAX).is_ok());
     let (again, _) = fixture.begin(Action::Compact { revision: 2 });
     assert_eq!(
-        rule(fixture.checker.on_written(&Judge::default(), again, &told, 2)),
+        rule(fixture.checker.on_written(&Judge::default(), again, &told, 2, u64::MAX)),
         Rule::AcknowledgedWritesPresent.name()
     );
 }
