@@ -17,6 +17,7 @@ use tenure_workload::{Client, Environment, Members, RETRY_DELAY, Report, Rule, T
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::bucket::FaultyBucket;
+use crate::clients::KeyedWrite;
 use crate::coverage::Event;
 use crate::firewall::Firewall;
 use crate::plan::{Feature, Plan};
@@ -65,6 +66,8 @@ pub(crate) struct Cluster {
     pub(crate) rollbacks: Cell<u32>,
     /// Whether both sides of a fork have run at the same time, each possibly with a leader.
     pub(crate) has_run_both_forks: Cell<bool>,
+    /// Some acknowledged writes with idempotency keys, which the next epoch sends again.
+    pub(crate) keyed_writes: RefCell<Vec<KeyedWrite>>,
     pub(crate) events: RefCell<BTreeSet<Event>>,
     /// Whether the run is ending, which tells the clients and faults that last for the whole run to
     /// stop.
@@ -198,6 +201,7 @@ impl Cluster {
             forced_clusters: 0.into(),
             rollbacks: 0.into(),
             has_run_both_forks: false.into(),
+            keyed_writes: RefCell::default(),
             events: RefCell::default(),
             is_over: false.into(),
             random: random.into(),

@@ -44,6 +44,8 @@ pub struct Plan {
     pub(crate) features: Vec<Feature>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) intensity: Intensity,
+    /// The share of the workload's writes that have an idempotency key, in percent.
+    pub(crate) key_percent: u64,
     /// The probability, in percent, that the fault injector, each time it acts, heals all faults
     /// instead of adding one.
     pub(crate) heal_percent: u64,
@@ -404,6 +406,12 @@ impl Mistake {
 }
 
 impl Disaster {
+    /// Whether the recovery keeps the idempotency keys of the writes that it keeps. A restore
+    /// forgets all keys.
+    pub(crate) fn keeps_idempotency_keys(self) -> bool {
+        !matches!(self, Self::Restored | Self::RestoredDifferently | Self::RestoredFromBucket)
+    }
+
     pub(crate) fn fits(self, members: usize) -> bool {
         match self {
             Self::RestoredFromBucket | Self::AllRolledBack | Self::AllForced => true,
@@ -482,6 +490,7 @@ impl Plan {
                 pace: Duration::from_millis(stream("pace").pick(&paces_ms)),
                 kept_revisions: stream("kept revisions").pick(&[0, 20, 200]),
             },
+            key_percent: stream("idempotency keys").pick(&[10, 50, 90]),
             heal_percent: stream("healing").pick(&[8, 30, 30]),
             snapshot_count: stream("snapshot count").pick(&[30, 150, max_snapshot_count]),
             catch_up_entries: stream("catch-up entries").pick(&[5, 100]),

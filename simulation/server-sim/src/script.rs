@@ -24,7 +24,7 @@ use crate::cluster::{Cluster, LIVENESS_BOUND, TOKEN_REUSE};
 use crate::coverage::Event;
 use crate::faults::{self, lasting};
 use crate::operator::{self, DeclaredOperator, RecoveryOperator};
-use crate::plan::{Bootstrap, Feature, Step};
+use crate::plan::{Bootstrap, Feature, Plan, Step};
 
 pub(crate) async fn run(cluster: Rc<Cluster>) {
     let plan = &cluster.plan;
@@ -43,6 +43,7 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
             Step::Declared(operation) if operation.is_recovery() => {
                 epoch.finish(&cluster).await;
                 during_disaster(&cluster, declared.perform(operation)).await;
+                cluster.keyed_writes.take();
                 epoch = Epoch::restart(&cluster).await;
             }
             Step::Declared(operation) => Box::pin(declared.perform(operation)).await,
@@ -55,6 +56,9 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
             Step::Disaster(disaster) => {
                 epoch.finish(&cluster).await;
                 during_disaster(&cluster, recovery.recover_from(disaster)).await;
+                if !disaster.keeps_idempotency_keys() {
+                    cluster.keyed_writes.take();
+                }
                 epoch = Epoch::restart(&cluster).await;
             }
         }
@@ -180,7 +184,15 @@ fn start_load(cluster: &Cluster, recorder: &Arc<Recorder>) -> Load {
         }
     });
     let mut random = cluster.split_random();
-    Load::start(recorder, &cluster.members(), cluster.plan.intensity, &mut random, &sender)
+    let Plan { intensity, key_percent, .. } = *cluster.plan;
+    Load::start_with_keys(
+        recorder,
+        &cluster.members(),
+        intensity,
+        &mut random,
+        &sender,
+        key_percent,
+    )
 }
 
 async fn finish_load(cluster: &Cluster, load: Load, recorder: &Recorder) {

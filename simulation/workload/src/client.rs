@@ -18,6 +18,7 @@ use tenure_api::pb::etcdserverpb::{
     StatusRequest, StatusResponse, TxnRequest, TxnResponse,
 };
 use tenure_api::pb::mvccpb::KeyValue;
+use tenure_api::session::{self, SessionError};
 use tenure_connection::{Connection, Dialer, Token, authenticate};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Status;
@@ -40,6 +41,35 @@ pub(crate) enum Failure {
     Unknown,
     /// The response was malformed, or was an error that the server must not return.
     Invalid(String),
+}
+
+/// One attempt of a write with an idempotency key.
+#[derive(Clone, Copy, Debug)]
+pub struct Attempt<'a> {
+    /// The idempotency key.
+    pub key: &'a str,
+    /// Whether the key was sent before.
+    pub is_retry: bool,
+}
+
+impl Attempt<'_> {
+    /// Returns a request with `message` and the key.
+    pub fn request<T>(self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        let key = self.key.parse().expect("a key is text");
+        request.metadata_mut().insert(session::IDEMPOTENCY_KEY, key);
+        request
+    }
+
+    /// Returns whether `response` is marked as a replay, or `None` if it has no mark or an
+    /// impossible one.
+    pub fn is_replay<T>(self, response: &tonic::Response<T>) -> Option<bool> {
+        match response.metadata().get(session::EXECUTION)?.to_str().ok()? {
+            session::FIRST => Some(false),
+            session::REPLAY if self.is_retry => Some(true),
+            _ => None,
+        }
+    }
 }
 
 /// The future of a connection attempt. Resolves to `None` if the attempt fails.
@@ -128,13 +158,15 @@ impl Client {
     }
 
     /// Sends `ask` as an etcd request on the three keys of `group`, and parses the response. The
-    /// operation's `id` determines the value that is written.
+    /// operation's `id` determines the value that is written. A write with a key is an
+    /// `attempt`.
     pub(crate) async fn execute(
         &self,
         group: u32,
         ask: GroupRequest,
         id: u64,
         is_linearizable: bool,
+        attempt: Option<Attempt<'_>>,
     ) -> Result<ClientResponse, Failure> {
         let mut kv = self.kv();
         let work = async {
@@ -148,15 +180,13 @@ impl Client {
                     Ok(ClientResponse { revision: revision(response.header)?, wrote: false, seen })
                 }
                 GroupRequest::Put(key) => {
-                    let response =
-                        kv.put(put(group, key, id)).await.map_err(|status| failure(&status))?;
-                    let response = response.into_inner();
+                    let response = write(put(group, key, id), attempt, |it| kv.put(it)).await?;
                     let seen = pairs_of(group, Scope::One(key), response.prev_kv.as_slice())?;
                     Ok(ClientResponse { revision: revision(response.header)?, wrote: true, seen })
                 }
                 GroupRequest::Delete(scope) => {
-                    let response = kv.delete_range(delete(group, scope)).await;
-                    let response = response.map_err(|status| failure(&status))?.into_inner();
+                    let response =
+                        write(delete(group, scope), attempt, |it| kv.delete_range(it)).await?;
                     let seen = pairs_of(group, scope, &response.prev_kvs)?;
                     if response.deleted != response.prev_kvs.len() as i64 {
                         return Err(invalid_response("as many keys deleted as shown"));
@@ -165,13 +195,8 @@ impl Client {
                     Ok(ClientResponse { revision: revision(response.header)?, wrote, seen })
                 }
                 GroupRequest::Swap { key, guard, also } => {
-                    let response = kv.txn(swap(group, key, guard, also, id)).await;
-                    swapped(
-                        group,
-                        key,
-                        also,
-                        response.map_err(|status| failure(&status))?.into_inner(),
-                    )
+                    let request = swap(group, key, guard, also, id);
+                    swapped(group, key, also, write(request, attempt, |it| kv.txn(it)).await?)
                 }
             }
         };
@@ -258,10 +283,32 @@ pub fn written_pairs(operation: &Operation) -> Vec<(i64, Vec<u8>, Vec<u8>)> {
     keys.map(|key| (response.revision, name(operation.group, key), value(operation.id))).collect()
 }
 
+/// Sends a write with `call`. If it has a key, its response must confirm that.
+async fn write<T, R, F: Future<Output = Result<tonic::Response<R>, Status>>>(
+    message: T,
+    attempt: Option<Attempt<'_>>,
+    call: impl FnOnce(tonic::Request<T>) -> F,
+) -> Result<R, Failure> {
+    let request = match attempt {
+        Some(attempt) => attempt.request(message),
+        None => tonic::Request::new(message),
+    };
+    let response = call(request).await.map_err(|status| failure(&status))?;
+    if attempt.is_some_and(|attempt| attempt.is_replay(&response).is_none()) {
+        return Err(invalid_response("the right tenure-execution"));
+    }
+    Ok(response.into_inner())
+}
+
 /// Classifies an error status by what it says about the operation's outcome. Only the errors that
 /// Tenure lists in docs/internals/protocol.md, "Forwarded writes", guarantee that the operation was
 /// not executed. After a broken connection the outcome is unknown.
 fn failure(status: &Status) -> Failure {
+    if let Some(error @ (SessionError::Reused | SessionError::InvalidKey)) =
+        SessionError::from_status(status)
+    {
+        return Failure::Invalid(format!("the error {error:?}"));
+    }
     match ApiError::from_message(status.message()) {
         Some(
             ApiError::NoLeader

@@ -38,7 +38,7 @@ pub async fn read_everything(recorder: &Arc<Recorder>, members: &Members) -> Res
                 let id = recorder.invoke(asker, group, ask, true);
                 let give_up = Instant::now() + TIMEOUT;
                 let response = loop {
-                    match client.execute(group, ask, id, true).await {
+                    match client.execute(group, ask, id, true, None).await {
                         // After an election, a member with a wrong clock may consider a token
                         // expired. Like any client, this one then logs in again.
                         Err(Failure::Unauthenticated) if Instant::now() < give_up => {

@@ -27,7 +27,7 @@ mod report;
 mod rules;
 
 pub use checkers::{HISTORY_CHECKERS, HistoryChecker, Violation, verdict_of};
-pub use client::{Client, Connecting, Members, written_pairs};
+pub use client::{Attempt, Client, Connecting, Members, written_pairs};
 pub use environment::{Environment, RETRY_DELAY, TIMEOUT, error_of, get, list, put};
 pub use finish::{compare, read_everything};
 pub use history::{Operation, Recorder};

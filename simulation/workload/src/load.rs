@@ -7,10 +7,11 @@ use std::time::Duration;
 use tenure_random::Random;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::time::{Interval, MissedTickBehavior, sleep};
 
 use crate::checkers::Violation;
-use crate::client::{Client, Failure, Members};
+use crate::client::{Attempt, Client, Failure, Members};
+use crate::environment::RETRY_DELAY;
 use crate::history::{ClientResponse, GroupRequest, Guard, KEYS, Origin, Recorder, Scope};
 
 /// The request timeouts of the clients. The short timeout leaves more operations with an unknown
@@ -22,6 +23,8 @@ const GROUPS: u32 = 6;
 /// The time for which the clients use one set of keys (a generation) before they move on to fresh
 /// keys.
 pub const GENERATION: Duration = Duration::from_secs(8);
+/// The maximum number of retries of a write with an idempotency key.
+const MAX_RETRIES: u32 = 4;
 /// The interval between compactions.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -79,6 +82,19 @@ impl Load {
         random: &mut Random,
         violations: &mpsc::UnboundedSender<Violation>,
     ) -> Load {
+        Load::start_with_keys(recorder, members, intensity, random, violations, 0)
+    }
+
+    /// Like [`Self::start`], but `key_percent` of the writes have an idempotency key. Such a write
+    /// is retried after an unknown outcome, and all its attempts are one operation of the history.
+    pub fn start_with_keys(
+        recorder: &Arc<Recorder>,
+        members: &Members,
+        intensity: Intensity,
+        random: &mut Random,
+        violations: &mpsc::UnboundedSender<Violation>,
+        key_percent: u64,
+    ) -> Load {
         let (stop, is_over) = watch::channel(false);
         let recorder = recorder.clone();
         let violations = violations.clone();
@@ -95,6 +111,7 @@ impl Load {
                 number,
                 member,
                 timeout,
+                key_percent,
                 connections: 0,
                 seen: BTreeMap::new(),
             };
@@ -122,6 +139,7 @@ struct Worker {
     number: u64,
     member: usize,
     timeout: Duration,
+    key_percent: u64,
     connections: u64,
     /// For each key that the client has seen, a transaction condition that matches the key's last
     /// seen state. Transactions use the condition even if it is out of date.
@@ -160,10 +178,23 @@ impl Worker {
             let connection = self.number + self.connections * (self.common.intensity.clients + 1);
             let asker = Origin { client: self.number, member: self.member, connection };
             let id = recorder.invoke(asker, group, ask, is_linearizable);
-            match client.execute(group, ask, id, is_linearizable).await {
+            let has_key =
+                self.key_percent > 0 && ask.is_write() && self.random.percent(self.key_percent);
+            let key = has_key.then(|| format!("{:x}", self.random.next_u64()));
+            let attempt = key.as_deref().map(|key| Attempt { key, is_retry: false });
+            let mut result = client.execute(group, ask, id, is_linearizable, attempt).await;
+            let is_broken = result.is_err();
+            if let (Err(Failure::Unknown), Some(key)) = (&result, &key) {
+                result = self.retry(group, ask, id, key).await;
+            }
+            match result {
                 Ok(response) => {
                     self.remember(group, &response);
                     recorder.complete(id, response);
+                    // The member of this connection may be behind the one that has responded.
+                    if is_broken {
+                        return;
+                    }
                 }
                 // A member that drains also closes the connection. The outcome of a further request
                 // would be unknown, and many such writes exhaust the linearizability checker.
@@ -177,6 +208,34 @@ impl Worker {
                 }
             }
         }
+    }
+
+    /// Retries a write whose outcome is unknown, at random members.
+    async fn retry(
+        &mut self,
+        group: u32,
+        ask: GroupRequest,
+        id: u64,
+        key: &str,
+    ) -> Result<ClientResponse, Failure> {
+        for _ in 0..MAX_RETRIES {
+            if *self.common.is_over.borrow() {
+                break;
+            }
+            let member = self.random.below(self.common.members.count as u64) as usize;
+            let Some(client) = (self.common.members.connect)(member, TIMEOUTS[0]).await else {
+                continue;
+            };
+            match client.execute(group, ask, id, true, Some(Attempt { key, is_retry: true })).await
+            {
+                // A refusal says nothing about the earlier attempts.
+                Err(Failure::Refused | Failure::Unauthenticated | Failure::Unknown) => {
+                    sleep(RETRY_DELAY).await;
+                }
+                result => return result,
+            }
+        }
+        Err(Failure::Unknown)
     }
 
     fn remember(&mut self, group: u32, response: &ClientResponse) {

@@ -4,6 +4,7 @@
 mod auth;
 mod budgets;
 mod cache;
+mod idempotency_keys;
 mod lock_holders;
 mod member_list;
 mod patient;
@@ -19,6 +20,7 @@ use tokio::task::{JoinHandle, spawn_local};
 
 pub(crate) use self::budgets::{check_released, resize_memory, scrape};
 pub(crate) use self::cache::run as keep_cache;
+pub(crate) use self::idempotency_keys::KeyedWrite;
 pub(crate) use self::member_list::check_published;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
@@ -49,6 +51,7 @@ pub(crate) fn start(cluster: &Rc<Cluster>, revision: i64) -> Clients {
     for server in &cluster.servers {
         tasks.push(("a reader ends", spawn_local(revisions::run(cluster.clone(), server.clone()))));
     }
+    tasks.push(("a write with a key ends", spawn_local(idempotency_keys::run(cluster.clone()))));
     if cluster.uses(Feature::PatientClients) {
         let acknowledged = Rc::default();
         for member in 0..cluster.plan.members {
