@@ -126,7 +126,7 @@ impl Model {
             }
             // An exactly-once write that was refused for lack of space, unless it is a retry.
             _ if command.repeated() == Some(&Command::Cluster(ClusterCommand::NoSpace)) => {
-                self.skip()
+                self.skip();
             }
             Command::Users(command) => {
                 self.users.execute(command);

@@ -149,10 +149,9 @@ impl Permissions {
             Err(Rejection::User(why)) => judge.require(Rule::Permissions, decided.refused, || {
                 format!("{id} ({action:?}) is refused ({why}), and its user may do that")
             }),
-            // Nothing was executed, so the user's permissions do not matter.
-            Err(Rejection::NoSpace) => Ok(()),
-            // These may come from a lookup. `check_attempt` has judged the write's own entries.
-            Err(Rejection::SerialReused | Rejection::SerialTooOld) => Ok(()),
+            // Nothing was executed, and these may come from a lookup. `check_attempt` has judged
+            // the entries of an exactly-once write itself.
+            Err(Rejection::NoSpace | Rejection::SerialReused | Rejection::SerialTooOld) => Ok(()),
             _ => judge.require(Rule::Permissions, decided.allowed, || {
                 format!("{id} ({action:?}) is answered {result:?}, and its user may not do that")
             }),
