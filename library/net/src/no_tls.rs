@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::socket::{RemoteAddr, Socket};
 pub use crate::stream::Stream;
-pub use crate::tls_settings::{TlsOptionNames, TlsProtocol, TlsSettings};
+pub use crate::tls_settings::{HostRules, TlsOptionNames, TlsProtocol, TlsSettings};
 use crate::url::Url;
 
 /// TLS is required, but this build does not support it.

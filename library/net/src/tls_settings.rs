@@ -21,12 +21,17 @@ pub struct TlsSettings {
     /// The PEM file with the trusted CAs. If it is set, every client must present a certificate
     /// from one of these CAs. If not, other servers are verified against the system's CAs.
     pub trusted_ca_file: Option<PathBuf>,
+    /// The PEM file with the CAs for accepted connections, if they differ from `trusted_ca_file`.
+    pub client_ca_file: Option<PathBuf>,
     /// Whether every client must present a certificate. This setting needs `trusted_ca_file`, and
     /// so do `crl_file`, `allowed_cns` and `allowed_hostnames`.
     pub client_cert_auth: bool,
     /// Whether a client may connect without a certificate although `trusted_ca_file` is set. No
     /// check of certificates applies to such a client. `client_cert_auth` overrides this setting.
     pub client_cert_optional: bool,
+    /// Whether no client is asked for a certificate, so that `trusted_ca_file` serves only outgoing
+    /// connections. `client_cert_auth` overrides this setting.
+    pub client_cert_ignored: bool,
     /// The file with the certificate revocation lists: one or more, in DER or PEM.
     pub crl_file: Option<PathBuf>,
     /// The common names that the remote certificate may have. An empty list allows any.
@@ -38,6 +43,8 @@ pub struct TlsSettings {
     pub server_name: Option<String>,
     /// Whether a client must connect from an address that its certificate names.
     pub check_address: bool,
+    /// The rules by which a certificate matches a host, for servers and for `check_address`.
+    pub host_rules: HostRules,
     /// The PEM file with the CAs that issue the certificates of applications, if these are the
     /// settings of the peer port. If one of them is in `trusted_ca_file`, or has issued or was
     /// issued by one in that file, a peer's certificate must name a member's host or `server_name`.
@@ -53,8 +60,26 @@ pub struct TlsSettings {
     pub self_signed_dir: Option<PathBuf>,
 }
 
+/// The rules by which a remote certificate matches the host that presents it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum HostRules {
+    /// etcd's rules. A server needs an alternative name for the host in its URL. A client needs one
+    /// that belongs to its address, unless it has no alternative names at all.
+    #[default]
+    Etcd,
+    /// ZooKeeper's rules. The certificate must name the remote address, or for a server the host in
+    /// its URL. The common name counts if there are no alternative names.
+    ZooKeeper,
+    /// Like `ZooKeeper`, but the name from a reverse lookup of the address counts too.
+    ZooKeeperWithReverseLookup,
+    /// Every certificate matches. Its chain is still verified.
+    Unchecked,
+}
+
 /// TLS protocol settings, shared by the client and peer ports.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 #[non_exhaustive]
 pub struct TlsProtocol {
     /// Whether TLS 1.2 is enabled.
@@ -66,6 +91,9 @@ pub struct TlsProtocol {
     /// Whether to accept only certificates that webpki accepts; true by default. Otherwise an
     /// unaudited fallback also accepts the certificates that Go accepts, such as X.509 v1.
     pub strict_certificates: bool,
+    /// Whether dates and usages are checked as in Java: those of a trusted certificate do not
+    /// matter, and the key usage of any other remote certificate must allow signatures.
+    pub java_certificate_rules: bool,
     /// The names by which errors refer to the TLS settings; [`TlsOptionNames::DEFAULT`] by default.
     pub option_names: &'static TlsOptionNames,
 }
@@ -105,6 +133,7 @@ impl Default for TlsProtocol {
             tls13: true,
             cipher_suites: Vec::new(),
             strict_certificates: true,
+            java_certificate_rules: false,
             option_names: &TlsOptionNames::DEFAULT,
         }
     }

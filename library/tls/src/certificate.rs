@@ -47,6 +47,10 @@ pub(crate) struct Extensions {
     pub(crate) is_ca: Option<bool>,
     pub(crate) max_intermediates: Option<u32>,
     pub(crate) may_sign_certificates: Option<bool>,
+    /// Whether the key usage allows the signature of a handshake. Only Java checks this.
+    pub(crate) may_sign: Option<bool>,
+    /// Like `purposes`, from Netscape's certificate type. Only Java checks this.
+    pub(crate) netscape_purposes: Option<(bool, bool)>,
     /// Whether the extended key usage allows server authentication, and whether it allows client
     /// authentication. `None` allows both.
     pub(crate) purposes: Option<(bool, bool)>,
@@ -143,6 +147,32 @@ impl Certificate {
     pub fn is_for(&self, host: &str) -> bool {
         self.extensions.names.iter().any(|name| name.matches(host))
     }
+
+    /// Like [`Certificate::is_for`], but as in ZooKeeper the common name counts if there is neither
+    /// a DNS name nor an IP address among the alternative names.
+    pub fn is_for_with_common_name(&self, host: &str) -> bool {
+        if self.dns_names().next().is_some() || self.addresses().next().is_some() {
+            return self.is_for(host);
+        }
+        self.common_name().is_some_and(|name| {
+            name.parse().map_or_else(|_| Name::Dns(name.to_owned()), Name::Ip).matches(host)
+        })
+    }
+
+    /// Whether the subject is also the issuer.
+    pub fn is_self_issued(&self) -> bool {
+        self.subject == self.issuer
+    }
+
+    /// Checks that signatures of this certificate's key can be verified.
+    ///
+    /// # Errors
+    ///
+    /// Fails with a human-readable message if the key is of an unsupported type or size.
+    pub fn check_key(&self) -> Result<(), String> {
+        let about = |why| format!("the certificate {:?} cannot be used: {why}", self.shown);
+        self.key.as_ref().map(drop).map_err(about)
+    }
 }
 
 /// Decodes a directory string (RFC 5280, §4.1.2.4) according to its ASN.1 type. Returns `None`
@@ -198,6 +228,11 @@ impl Extensions {
             }
             ParsedExtension::KeyUsage(it) => {
                 self.may_sign_certificates = (it.flags != 0).then(|| it.key_cert_sign());
+                self.may_sign = Some(it.digital_signature());
+            }
+            ParsedExtension::NSCertType(it) => {
+                self.netscape_purposes = Some((it.ssl_server(), it.ssl_client()));
+                return Some(false);
             }
             ParsedExtension::ExtendedKeyUsage(it) => {
                 let known = [

@@ -21,7 +21,7 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 
 pub use self::certificate::Certificate;
 pub use self::files::{identity, read, read_private_key, read_public_key, revoked_serial_numbers};
-pub use self::pem::to_pem;
+pub use self::pem::{Block as PemBlock, blocks as pem_blocks, to_pem};
 pub use self::public_key::PublicKey;
 pub use self::verifier::{Policy, Verifier, explain_error};
 

@@ -6,14 +6,16 @@ use base64::engine::general_purpose::STANDARD;
 
 /// A block of a PEM file.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) struct Block {
-    pub(crate) label: String,
-    pub(crate) contents: Vec<u8>,
+pub struct Block {
+    /// The text after `BEGIN`, such as `CERTIFICATE`.
+    pub label: String,
+    /// The decoded body.
+    pub contents: Vec<u8>,
 }
 
 /// Returns the well-formed PEM blocks in `text`. All other text is skipped, as are the headers of a
 /// block.
-pub(crate) fn blocks(text: &str) -> Vec<Block> {
+pub fn blocks(text: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
     let mut open = None::<(&str, String)>;
     for line in text.lines().map(|line| line.trim_end_matches([' ', '\t'])) {

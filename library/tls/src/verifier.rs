@@ -25,9 +25,12 @@ static SYSTEM: LazyLock<Vec<Certificate>> = LazyLock::new(|| {
 
 /// Verifies the remote certificate of a connection against trusted CAs.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 pub struct Verifier {
     trust: Trust,
     is_strict: bool,
+    follows_java: bool,
+    checks_name: bool,
     is_optional: bool,
     policy: Option<Arc<dyn Policy>>,
     /// The subjects of the trusted certificates. A server sends them as hints, by which the client
@@ -56,9 +59,13 @@ impl Verifier {
     ///
     /// Fails if the file cannot be read, or its certificates are missing or invalid.
     pub fn from_file(file: &Path) -> Result<Verifier, TlsError> {
-        let trusted = files::certificates(file)?;
+        files::certificates(file).map(Verifier::from_certificates)
+    }
+
+    /// Creates a verifier that trusts these certificates, and all that chain to them.
+    pub fn from_certificates(trusted: Vec<Certificate>) -> Verifier {
         let hints = trusted.iter().map(|certificate| certificate.subject.clone().into()).collect();
-        Ok(Verifier { hints, ..Verifier::new(Trust::These(trusted)) })
+        Verifier { hints, ..Verifier::new(Trust::These(trusted)) }
     }
 
     /// Creates a verifier that trusts the CAs of the system.
@@ -73,7 +80,15 @@ impl Verifier {
     }
 
     fn new(trust: Trust) -> Verifier {
-        Verifier { trust, is_strict: true, is_optional: false, policy: None, hints: Vec::new() }
+        Verifier {
+            trust,
+            is_strict: true,
+            follows_java: false,
+            checks_name: true,
+            is_optional: false,
+            policy: None,
+            hints: Vec::new(),
+        }
     }
 
     /// Sets whether to accept only the chains that webpki accepts, which follows the rules of the
@@ -81,6 +96,20 @@ impl Verifier {
     #[must_use]
     pub fn strict(self, is_strict: bool) -> Verifier {
         Verifier { is_strict, ..self }
+    }
+
+    /// Sets whether dates and usages are checked as in Java: those of a trusted certificate do not
+    /// matter, and the key usage of any other leaf must allow signatures.
+    #[must_use]
+    pub fn java_rules(self, follows_java: bool) -> Verifier {
+        Verifier { follows_java, ..self }
+    }
+
+    /// Sets whether a server's certificate must name the server, which is the default. Its chain is
+    /// verified either way.
+    #[must_use]
+    pub fn check_name(self, checks_name: bool) -> Verifier {
+        Verifier { checks_name, ..self }
     }
 
     /// Sets whether a client may connect without a certificate. A certificate that it does present
@@ -97,12 +126,36 @@ impl Verifier {
         Verifier { policy: Some(policy), ..self }
     }
 
-    /// The certificates that [`Verifier::from_file`] has read; empty for any other verifier.
+    /// The trusted certificates; empty if those of the system or all are trusted.
     pub fn authorities(&self) -> &[Certificate] {
         match &self.trust {
             Trust::These(trusted) => trusted,
             Trust::System | Trust::Anybody => &[],
         }
+    }
+
+    /// Verifies a chain, leaf first, as if a server presented it now. Its names are not checked.
+    ///
+    /// # Errors
+    ///
+    /// Fails with a human-readable message if a handshake would.
+    pub fn check_server(&self, chain: &[Certificate]) -> Result<(), String> {
+        self.check(chain, Purpose::Server)
+    }
+
+    /// Verifies a chain, leaf first, as if a client presented it now.
+    ///
+    /// # Errors
+    ///
+    /// Fails with a human-readable message if a handshake would.
+    pub fn check_client(&self, chain: &[Certificate]) -> Result<(), String> {
+        self.check(chain, Purpose::Client)
+    }
+
+    fn check(&self, chain: &[Certificate], purpose: Purpose) -> Result<(), String> {
+        chain.first().ok_or("there is no certificate")?.check_key()?;
+        let chain: Vec<CertificateDer<'_>> = chain.iter().map(|it| it.der[..].into()).collect();
+        self.verify(&chain[0], &chain[1..], purpose, UnixTime::now()).map(drop)
     }
 
     /// Runs the additional checks of the `Policy`, if one is set, and verifies the certificate
@@ -132,6 +185,7 @@ impl Verifier {
             purpose,
             now_s,
             is_strict: self.is_strict,
+            follows_java: self.follows_java,
         }
         .verify(&leaf)?;
         Ok(Some(leaf))
@@ -246,6 +300,7 @@ impl ServerCertVerifier for Verifier {
                 .is_ok()
         };
         match self.verify(leaf, intermediates, Purpose::Server, now).map_err(rejected)? {
+            Some(_) if !self.checks_name => Ok(ServerCertVerified::assertion()),
             Some(leaf) if !leaf.is_for(&host) || self.is_strict && !webpki_agrees() => {
                 Err(rejected(format!(
                     "the certificate {:?} has no subject alternative name for {host}",

@@ -1,4 +1,5 @@
-//! Checks that a peer connects from an address that its certificate names, as etcd requires.
+//! Checks that a peer connects from an address that its certificate names, as etcd and ZooKeeper
+//! require.
 
 use std::io;
 use std::net::IpAddr;
@@ -6,7 +7,7 @@ use std::net::IpAddr;
 use tenure_tls::Certificate;
 
 use crate::dns;
-use crate::tls_settings::TlsOptionNames;
+use crate::tls_settings::{HostRules, TlsOptionNames};
 
 /// Checks that `certificate` is valid for the IP address from which a peer connects.
 ///
@@ -60,6 +61,37 @@ pub(super) async fn check(
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }
 
+/// Checks `certificate` by one of ZooKeeper's `rules`. `host` is the name that was dialled, if the
+/// connection is outgoing. `address` is the remote one, if the connection has one.
+pub(super) async fn check_as_zookeeper(
+    certificate: &Certificate,
+    rules: HostRules,
+    host: Option<&str>,
+    address: Option<IpAddr>,
+) -> io::Result<()> {
+    let address = address.map(|it| it.to_canonical());
+    let mut names: Vec<String> = host.map(str::to_owned).into_iter().collect();
+    names.extend(address.map(|it| it.to_string()));
+    let matches = |name: &String| certificate.is_for_with_common_name(name);
+    if rules == HostRules::Unchecked || names.iter().any(matches) {
+        return Ok(());
+    }
+    if rules == HostRules::ZooKeeperWithReverseLookup
+        && let Some(address) = address
+        && let Ok(name) = dns::name_of(address).await
+        && matches(&name)
+    {
+        // The owner of an address chooses its reverse name, so that must lead back to the address.
+        let found = dns::resolve(&name, 0).await;
+        if found.into_iter().flatten().any(|found| found.ip().to_canonical() == address) {
+            return Ok(());
+        }
+    }
+    names.dedup();
+    let why = format!("the peer's certificate is not for {}", names.join(" or "));
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+}
+
 /// Whether the certificate name `name` matches `host`.
 ///
 /// As in etcd, a wildcard here stands for any number of labels: the name of a Kubernetes pod has
@@ -105,6 +137,32 @@ mod tests {
             );
         }
         assert!(covers("*.etcd.svc", "n1.peers.ETCD.svc.") && !covers("*.etcd.svc", "etcd.svc"));
+    }
+
+    #[tokio::test]
+    async fn zookeepers_rules_take_the_common_name_only_without_alternative_names() {
+        use HostRules::{Unchecked, ZooKeeper, ZooKeeperWithReverseLookup};
+        let loopback = IpAddr::from([127, 0, 0, 1]);
+        let reverse = dns::name_of(loopback).await.expect("loopback has a name");
+        for (common_name, names, rules, host, is_accepted) in [
+            ("zk1", &[][..], ZooKeeper, Some("zk1"), true),
+            ("zk1", &["other"], ZooKeeper, Some("zk1"), false),
+            ("zk1", &["127.0.0.1"], ZooKeeper, Some("zk2"), true),
+            ("127.0.0.1", &[], ZooKeeper, None, true),
+            ("application", &[], ZooKeeperWithReverseLookup, None, false),
+            ("application", &[], Unchecked, None, true),
+            (&reverse, &[], ZooKeeper, None, false),
+            (&reverse, &[], ZooKeeperWithReverseLookup, None, true),
+        ] {
+            let names: Vec<String> = names.iter().map(|&name| name.into()).collect();
+            let mut parameters = rcgen::CertificateParams::new(names).expect("valid names");
+            parameters.distinguished_name.push(rcgen::DnType::CommonName, common_name);
+            let made = parameters.self_signed(&rcgen::KeyPair::generate().expect("a key"));
+            let certificate =
+                Certificate::parse(made.expect("a certificate").der()).expect("it is valid");
+            let result = check_as_zookeeper(&certificate, rules, host, Some(loopback)).await;
+            assert_eq!(result.is_ok(), is_accepted, "{common_name} {rules:?} {host:?}");
+        }
     }
 
     #[tokio::test]

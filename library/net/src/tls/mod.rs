@@ -17,15 +17,17 @@ use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
-use tenure_tls::Verifier;
 pub use tenure_tls::{Certificate, TlsError, explain_error};
+#[doc(hidden)]
+pub use tenure_tls::{PemBlock, Verifier, pem_blocks, to_pem};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_util::either::Either;
 
 use self::files::{Stamp, stamps};
 use self::rules::Rules;
 use crate::socket::{RemoteAddr, Socket};
 pub use crate::stream::Stream;
-pub use crate::tls_settings::{TlsOptionNames, TlsProtocol, TlsSettings};
+pub use crate::tls_settings::{HostRules, TlsOptionNames, TlsProtocol, TlsSettings};
 use crate::url::Url;
 
 /// The TLS configuration of the client or the peer port, for accepted and outgoing connections.
@@ -111,6 +113,7 @@ impl Tls {
         if settings.is_empty() && protocol.provider().is_err() {
             protocol = TlsProtocol {
                 strict_certificates: protocol.strict_certificates,
+                java_certificate_rules: protocol.java_certificate_rules,
                 option_names: protocol.option_names,
                 ..TlsProtocol::default()
             };
@@ -193,6 +196,11 @@ impl Tls {
     ) -> io::Result<()> {
         match (stream.certificate(), remote) {
             (Some(certificate), RemoteAddr::Address(from)) if self.settings.check_address => {
+                let rules = self.settings.host_rules;
+                if rules != HostRules::Etcd {
+                    let from = Some(from.ip());
+                    return address::check_as_zookeeper(&certificate, rules, None, from).await;
+                }
                 let expected_hosts = expected_hosts.into_iter().collect();
                 address::check(&certificate, from.ip(), expected_hosts, self.protocol.option_names)
                     .await
@@ -241,11 +249,22 @@ impl Tls {
         let contents = self.contents();
         let host = self.settings.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let address = match &stream {
+            Either::Left(stream) => Some(stream.peer_addr()?.ip()),
+            Either::Right(_) => None,
+        };
         let stream = TlsConnector::from(contents.client.clone())
             .connect(name, stream)
             .await
             .map_err(explain_error)?;
-        Ok(Stream::Encrypted(Box::new(TlsStream::Client(stream))))
+        let stream = Stream::Encrypted(Box::new(TlsStream::Client(stream)));
+        // The handshake has checked the name by etcd's rules. The others need the address.
+        let rules = self.settings.host_rules;
+        if rules != HostRules::Etcd {
+            let certificate = stream.certificate().ok_or(io::ErrorKind::InvalidData)?;
+            address::check_as_zookeeper(&certificate, rules, Some(host), address).await?;
+        }
+        Ok(stream)
     }
 }
 
@@ -277,30 +296,40 @@ impl Contents {
         };
         let authorities =
             settings.trusted_ca_file.as_deref().map(Verifier::from_file).transpose()?;
+        let for_clients =
+            settings.client_ca_file.as_deref().map(Verifier::from_file).transpose()?;
+        let all = authorities.iter().chain(&for_clients).flat_map(Verifier::authorities);
         let certificates = Arc::new(Certificates {
             server: chain(as_server.as_deref()),
             client: chain(as_client.as_deref().filter(|_| settings.client_cert_file.is_some())),
-            authorities: authorities.iter().flat_map(Verifier::authorities).cloned().collect(),
+            authorities: all.cloned().collect(),
         });
         let admits_applications = settings.admits_applications(&certificates.authorities)?;
         let rules = Arc::new(Rules::read(settings)?);
         let with_rules = |verifier: Verifier| {
-            Arc::new(verifier.strict(protocol.strict_certificates).with_policy(rules.clone()))
+            let verifier = verifier
+                .strict(protocol.strict_certificates)
+                .java_rules(protocol.java_certificate_rules)
+                .check_name(settings.host_rules == HostRules::Etcd);
+            Arc::new(verifier.with_policy(rules.clone()))
         };
         let is_optional = settings.client_cert_optional && !settings.client_cert_auth;
-        let authorities = authorities.map(|verifier| with_rules(verifier.optional(is_optional)));
+        let [authorities, for_clients] = [authorities, for_clients]
+            .map(|verifier| verifier.map(|it| with_rules(it.optional(is_optional))));
+        let asks = settings.client_cert_auth || !settings.client_cert_ignored;
+        let for_clients = for_clients.or_else(|| authorities.clone()).filter(|_| asks);
         let invalid = |error: rustls::Error| TlsError::from_setting("TLS", &error.to_string());
         let server = ServerConfig::builder_with_provider(provider.clone());
         let server = server.with_protocol_versions(protocol.versions()).map_err(invalid)?;
-        let server = match &authorities {
+        let server = match &for_clients {
             None => server.with_no_client_auth(),
-            Some(authorities) => server.with_client_cert_verifier(authorities.clone()),
+            Some(verifier) => server.with_client_cert_verifier(verifier.clone()),
         };
         let server = as_server.map(|identity| {
             let mut server = server.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
             let http2 = settings.offer_http2.then(|| b"h2".to_vec());
             server.alpn_protocols = http2.into_iter().chain([b"http/1.1".to_vec()]).collect();
-            if authorities.is_some() {
+            if for_clients.is_some() {
                 // Disable session resumption: a client that resumes presents no certificate, so a
                 // certificate that has expired in the meantime would still be accepted.
                 server.session_storage = Arc::new(NoServerSessionStorage {});

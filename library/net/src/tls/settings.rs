@@ -54,6 +54,7 @@ impl TlsSettings {
             &self.client_cert_file,
             &self.client_key_file,
             &self.trusted_ca_file,
+            &self.client_ca_file,
             &self.crl_file,
             &self.application_ca_file,
         ]

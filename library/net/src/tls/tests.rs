@@ -161,6 +161,30 @@ fn a_required_certificate_is_presented_on_every_connection() {
 }
 
 #[test]
+fn each_direction_has_its_own_authorities() {
+    let directory = TempDir::new().expect("a directory");
+    let [servers, clients] = [Authority::new(), Authority::new()];
+    let [(server, server_key), (client, client_key)] = [servers.issue(1), clients.issue(2)];
+    let path = |name, contents: &str| Some(file(directory.path(), name, contents));
+    let separate = TlsSettings {
+        cert_file: path("server.pem", &server.pem()),
+        key_file: path("server.key", &server_key.serialize_pem()),
+        client_cert_file: path("client.pem", &client.pem()),
+        client_key_file: path("client.key", &client_key.serialize_pem()),
+        trusted_ca_file: path("servers.pem", &servers.pem),
+        client_ca_file: path("clients.pem", &clients.pem),
+        ..TlsSettings::default()
+    };
+    let ignoring =
+        TlsSettings { client_ca_file: None, client_cert_ignored: true, ..separate.clone() };
+    for settings in [separate, ignoring] {
+        let Contents { client, server, .. } =
+            Contents::read(&settings, &TlsProtocol::default(), None).expect("valid files");
+        assert_eq!(connect(&client, server.as_ref()), HandshakeKind::Full);
+    }
+}
+
+#[test]
 fn every_crl_in_a_file_is_applied() {
     let directory = TempDir::new().expect("a directory");
     let authorities = [Authority::new(), Authority::new()];

@@ -5,6 +5,9 @@
 //! version 1, a CA certificate may also serve as a leaf, and a leaf that is itself trusted needs no
 //! issuer. Either chain must also meet the restrictions that Go has and webpki lacks: a trusted
 //! certificate must be valid like any other, and an issuer's key usage is enforced.
+//!
+//! Java's rules are an option. A trusted certificate is then only a name and a key, whose dates and
+//! usages do not matter, and a leaf's key usage must allow signatures.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -70,18 +73,28 @@ pub(crate) struct Search<'a> {
     /// Whether a chain is valid only if webpki accepts it. If false, a chain that webpki rejects is
     /// checked again by Go's more lenient rules.
     pub(crate) is_strict: bool,
+    /// Whether dates and usages are checked as in Java, instead of as in Go.
+    pub(crate) follows_java: bool,
 }
 
 impl<'a> Search<'a> {
     /// Checks that a valid chain leads from `leaf` to a trusted certificate. The error is a
     /// human-readable message.
     pub(crate) fn verify(&self, leaf: &'a Certificate) -> Result<(), String> {
+        let is_trusted = self.trusted.iter().any(|trusted| trusted.der == leaf.der);
+        if self.follows_java {
+            if is_trusted {
+                return Ok(());
+            }
+            self.check_as_java(leaf)?;
+        }
         self.check(leaf)?;
+        self.check_purpose(leaf, leaf.extensions.purposes)?;
         let refusal = self.search_with_webpki(leaf);
         if refusal.is_ok() || self.is_strict {
             return refusal;
         }
-        if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
+        if is_trusted {
             return Ok(());
         }
         self.search(leaf, &mut Work::default())
@@ -229,8 +242,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Runs the checks that apply to every certificate of a chain: critical extensions, validity
-    /// period and extended key usage.
+    /// Runs the checks that apply to every certificate of a chain: critical extensions and validity
+    /// period.
     fn check(&self, certificate: &Certificate) -> Result<(), String> {
         let fail = |why: &str| Err(about(certificate, why));
         if let Some(id) = &certificate.extensions.unhandled {
@@ -242,7 +255,26 @@ impl<'a> Search<'a> {
         if self.now_s > *certificate.valid_s.end() {
             return fail("has expired");
         }
-        match (self.purpose, certificate.extensions.purposes) {
+        Ok(())
+    }
+
+    /// Runs the checks on a leaf that Java has and Go lacks.
+    fn check_as_java(&self, leaf: &Certificate) -> Result<(), String> {
+        if leaf.extensions.may_sign == Some(false) {
+            return Err(about(leaf, "has a key usage that lacks digitalSignature"));
+        }
+        self.check_purpose(leaf, leaf.extensions.netscape_purposes)
+            .map_err(|_| about(leaf, "has a Netscape certificate type for another purpose"))
+    }
+
+    /// Checks the `purposes` of a certificate: whether it is for servers, and whether for clients.
+    fn check_purpose(
+        &self,
+        certificate: &Certificate,
+        purposes: Option<(bool, bool)>,
+    ) -> Result<(), String> {
+        let fail = |why: &str| Err(about(certificate, why));
+        match (self.purpose, purposes) {
             (Purpose::Server, Some((false, _))) => {
                 fail("is not for servers: its extended key usage lacks serverAuth")
             }
@@ -278,7 +310,11 @@ impl<'a> Search<'a> {
         if let Some(name) = names.find(|name| !name.is_allowed(&says.permitted, &says.excluded)) {
             return fail(&format!("has name constraints that forbid {name:?}"));
         }
-        self.check(issuer)
+        if self.follows_java {
+            return if is_trusted { Ok(()) } else { self.check(issuer) };
+        }
+        self.check(issuer)?;
+        self.check_purpose(issuer, says.purposes)
     }
 }
 

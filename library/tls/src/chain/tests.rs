@@ -42,8 +42,15 @@ fn verify(
     leaf: &Certificate,
 ) -> Result<(), String> {
     let [result, strict] = [false, true].map(|is_strict| {
-        Search { trusted, intermediates, purpose: Purpose::Client, now_s: NOW_S, is_strict }
-            .verify(leaf)
+        Search {
+            trusted,
+            intermediates,
+            purpose: Purpose::Client,
+            now_s: NOW_S,
+            is_strict,
+            follows_java: false,
+        }
+        .verify(leaf)
     });
     assert!(result.is_ok() || strict.is_err(), "strict verification accepts more");
     result
@@ -54,9 +61,16 @@ fn strict_verification_has_no_fallback() {
     let is_accepted = |chain: &[Certificate], trusted: usize| {
         let trusted = &chain[trusted..=trusted];
         let intermediates = &chain[1..2];
-        Search { trusted, intermediates, purpose: Purpose::Client, now_s: NOW_S, is_strict: true }
-            .verify(&chain[2])
-            .is_ok()
+        Search {
+            trusted,
+            intermediates,
+            purpose: Purpose::Client,
+            now_s: NOW_S,
+            is_strict: true,
+            follows_java: false,
+        }
+        .verify(&chain[2])
+        .is_ok()
     };
     let usual = chain([|_| (); 3]);
     let ca_as_leaf =
@@ -154,6 +168,7 @@ fn name_constraint_checks_are_bounded_and_run_after_signature_checks() {
         purpose: Purpose::Client,
         now_s: NOW_S,
         is_strict: false,
+        follows_java: false,
     };
     let mut work = Work::default();
     assert!(
@@ -188,6 +203,7 @@ fn a_ca_may_change_its_key_many_times_under_one_name() {
         purpose: Purpose::Client,
         now_s: NOW_S,
         is_strict: false,
+        follows_java: false,
     };
     assert_eq!(
         search.issuers_of(&chain[9]).len(),
@@ -197,5 +213,42 @@ fn a_ca_may_change_its_key_many_times_under_one_name() {
     for _ in 0..2 {
         assert_eq!(verify(&chain[..1], &chain[1..9], &chain[9]), Ok(()));
         chain[1..9].reverse();
+    }
+}
+
+#[test]
+fn java_ignores_the_dates_and_usages_of_trusted_certificates_only() {
+    let same: Change = |_| ();
+    let expired: Change = |it| it.not_after = date_time_ymd(2020, 1, 1);
+    let for_servers: Change =
+        |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let not_signing: Change = |it| it.key_usages = vec![KeyUsagePurpose::KeyEncipherment];
+    // The changes, the position of the trusted certificate, and whether Go and Java accept.
+    for (number, (changes, trusted, expected)) in [
+        ([expired, same, same], 0, [false, true]),
+        ([same, expired, same], 0, [false, false]),
+        ([same, same, expired], 0, [false, false]),
+        ([same, same, expired], 2, [false, true]),
+        ([same, same, for_servers], 0, [false, false]),
+        ([same, same, for_servers], 2, [false, true]),
+        ([same, for_servers, same], 0, [false, true]),
+        ([same, same, not_signing], 0, [true, false]),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let chain = chain(changes);
+        let found = [false, true].map(|follows_java| {
+            let search = Search {
+                trusted: &chain[trusted..=trusted],
+                intermediates: &chain[1..2],
+                purpose: Purpose::Client,
+                now_s: NOW_S,
+                is_strict: false,
+                follows_java,
+            };
+            search.verify(&chain[2]).is_ok()
+        });
+        assert_eq!(found, expected, "case {number}");
     }
 }
