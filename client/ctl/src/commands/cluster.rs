@@ -90,23 +90,23 @@ pub(crate) async fn health(options: &Options, arguments: &HealthArguments) -> Re
 }
 
 /// Checks one endpoint. It is healthy if it serves a linearizable read and reports no alarm.
-async fn health_of(options: &Options, endpoint: String) -> Health {
+async fn health_of(options: &Options, endpoint: Endpoint) -> Health {
     let began = Instant::now();
     let range = RangeRequest { key: "health".into(), ..RangeRequest::default() };
     let read = async |channel| KvClient::new(channel).range(range.clone()).await;
-    let mut error = connection::request_at(options, &endpoint, read).await.err();
+    let mut error = endpoint.request(options, read).await.err();
     let took = began.elapsed();
     // As in etcdctl, "permission denied" counts as a successful read.
     error = error.filter(|error| *error != ApiError::PermissionDenied.to_string());
     if error.is_none() {
         let list =
             async |channel| MaintenanceClient::new(channel).alarm(AlarmRequest::default()).await;
-        error = match connection::request_at(options, &endpoint, list).await {
+        error = match connection::request_at(options, &endpoint.url, list).await {
             Err(_) => Some("Unable to fetch the alarm list".to_owned()),
             Ok(response) => describe_alarms(&response.into_inner().alarms),
         };
     }
-    Health { endpoint, took, error }
+    Health { endpoint: endpoint.url, took, error }
 }
 
 fn describe_alarms(alarms: &[AlarmMember]) -> Option<String> {
@@ -126,7 +126,9 @@ pub(crate) async fn status(options: &Options, arguments: &StatusArguments) -> Re
     let mut last_error = None;
     for endpoint in endpoints(options, arguments.cluster).await? {
         let call = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
-        match connection::request_at(options, &endpoint, call).await {
+        let result = endpoint.request(options, call).await;
+        let endpoint = endpoint.url;
+        match result {
             Ok(response) => {
                 responses.push(EndpointResponse { endpoint, response: response.into_inner() });
             }
@@ -151,7 +153,9 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
     for endpoint in endpoints(options, arguments.cluster).await? {
         let request = HashKvRequest { revision: arguments.rev };
         let call = async |channel| MaintenanceClient::new(channel).hash_kv(request).await;
-        match connection::request_at(options, &endpoint, call).await {
+        let result = endpoint.request(options, call).await;
+        let endpoint = endpoint.url;
+        match result {
             Ok(response) => {
                 responses.push(EndpointResponse { endpoint, response: response.into_inner() });
             }
@@ -215,12 +219,50 @@ pub(super) async fn list_replicas(
     Ok(response)
 }
 
+/// An endpoint to query.
+pub(crate) struct Endpoint {
+    pub(crate) url: String,
+    /// The member that advertises the URL, if it is from the list of members.
+    member_id: Option<u64>,
+}
+
+impl Endpoint {
+    /// Makes a call at this endpoint. Fails if another member responds than the one that advertises
+    /// it, as when the members of several hosts all advertise a loopback address.
+    pub(crate) async fn request<T>(
+        &self,
+        options: &Options,
+        call: impl AsyncFn(Connection) -> Result<T, Status>,
+    ) -> Result<T, String> {
+        let verified = async |channel: Connection| {
+            if let Some(id) = self.member_id {
+                let mut client = ClusterClient::new(channel.clone());
+                let list = client.member_list(MemberListRequest::default()).await?.into_inner();
+                if list.header.is_some_and(|header| header.member_id != id) {
+                    let why = format!("another member responds at the URL of member {id:x}");
+                    return Err(Status::unavailable(why));
+                }
+            }
+            call(channel).await
+        };
+        connection::request_at(options, &self.url, verified).await
+    }
+}
+
 /// Returns the endpoints to query: those in the options, or with `of_cluster` (`--cluster`) the
 /// client URLs of all members.
-pub(crate) async fn endpoints(options: &Options, of_cluster: bool) -> Result<Vec<String>, Failure> {
+pub(crate) async fn endpoints(
+    options: &Options,
+    of_cluster: bool,
+) -> Result<Vec<Endpoint>, Failure> {
     if !of_cluster {
-        return Ok(options.endpoints()?.to_vec());
+        let urls = options.endpoints()?.iter().cloned();
+        return Ok(urls.map(|url| Endpoint { url, member_id: None }).collect());
     }
-    let members = member_list(options, true).await?.into_inner().members;
-    Ok(members.into_iter().flat_map(|member| member.client_urls).collect())
+    let mut endpoints = Vec::new();
+    for member in member_list(options, true).await?.into_inner().members {
+        let member_id = Some(member.id);
+        endpoints.extend(member.client_urls.into_iter().map(|url| Endpoint { url, member_id }));
+    }
+    Ok(endpoints)
 }

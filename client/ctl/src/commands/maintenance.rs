@@ -85,7 +85,9 @@ pub(crate) async fn defragment(
         let call = async |connection| {
             MaintenanceClient::new(connection).defragment(DefragmentRequest {}).await
         };
-        match connection::request_at(options, &endpoint, call).await {
+        let result = endpoint.request(options, call).await;
+        let endpoint = endpoint.url;
+        match result {
             Ok(_) => {
                 let took = began.elapsed();
                 print(
