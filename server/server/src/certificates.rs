@@ -27,6 +27,20 @@ const MAX_NOTICE_S: i64 = 30 * DAY_S;
 /// short-lived certificates do so before that.
 const NOTICE_DIVISOR: i64 = 10;
 
+impl Config {
+    /// Loads the TLS files of the client ports and of the peer port, as a member does at its start.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be read, or the member cannot use its content.
+    pub fn check_tls_files(&self) -> Result<(), TlsError> {
+        for settings in [&self.client_tls, &self.peer_tls] {
+            Tls::for_urls(settings, &self.tls_protocol_with_flag_names(), &[])?;
+        }
+        check_peer_client_certificate(self)
+    }
+}
+
 /// Fails if peers with this member's settings would take its `--peer-client-cert-file` for an
 /// application's certificate.
 ///

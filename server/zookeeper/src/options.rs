@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use tenure_net::Url;
@@ -149,6 +150,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// The values that [`Options::max_request_bytes`] may have.
+    pub const REQUEST_BYTES: RangeInclusive<u32> = 128 << 10..=16 << 20;
+    /// The lowest value of [`Options::min_session_timeout_ms`] and of the maximum.
+    pub const MIN_TIMEOUT_MS: u32 = 100;
+
     /// Whether a four-letter word is allowed. ZooKeeper's own scripts always need `srvr`, and a
     /// client with a read-only session looks for a quorum with `isro`.
     pub(crate) fn allows_word(&self, word: &str) -> bool {

@@ -26,10 +26,12 @@ mod zookeeper;
 
 use std::io;
 use std::num::NonZero;
+use std::path::Path;
 use std::process::ExitCode;
 use std::thread;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow, ensure};
+use clap::{Args, Command, FromArgMatches};
 use tenure_migrate::MigrateError;
 use tenure_server::{Config, IdentityFault, ServeError, StartError, StopError};
 use tenure_supervisor::{SupervisorError, supervise};
@@ -74,6 +76,27 @@ pub(crate) fn main(arguments: &ServeArguments) -> ExitCode {
     let exit_code = main_logged(arguments, &log);
     log.flush();
     exit_code
+}
+
+/// Passes a configuration file, and the files that it names, through the parser and the checks of a
+/// new member. Binds no address, and does not touch the data directory.
+pub(crate) fn check_file(path: &Path) -> anyhow::Result<()> {
+    // The rest of clap's message is the usage of `serve`.
+    let first_line = |error: clap::Error| {
+        let text = error.to_string();
+        anyhow!("{}", text.lines().next().unwrap_or_default().trim_start_matches("error: "))
+    };
+    let mut command = ServeArguments::augment_args(Command::new("serve").no_binary_name(true));
+    command.build();
+    let words = ["--config-file".into(), path.into()];
+    let rewritten = arguments::rewrite(&mut command, words, [], |_| false).map_err(first_line)?;
+    ensure!(rewritten.warnings.is_empty(), "{}", rewritten.warnings.join("; "));
+    let matches = command.try_get_matches_from(rewritten.words).map_err(first_line)?;
+    let config = ServeArguments::from_arg_matches(&matches).map_err(first_line)?.config()?;
+    config.check()?;
+    tls::check_restrictions(&config)?;
+    config.check_bootstrap()?;
+    Ok(config.check_tls_files()?)
 }
 
 fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {

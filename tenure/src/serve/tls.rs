@@ -3,8 +3,9 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use tenure_net::Url;
+use tenure_net::tls::HostRules;
 use tenure_server::{Config, TlsProtocol, TlsSettings};
 
 use super::config_file::EXACT_ITEM;
@@ -63,6 +64,18 @@ pub(crate) struct TlsArguments {
     /// system's, for outgoing connections]
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_trusted_ca_file: String,
+    /// CAs for the peers that connect to this member (PEM) [default: --peer-trusted-ca-file]
+    #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
+    peer_client_trusted_ca_file: String,
+    /// Admit peers without a certificate although CAs are set, as ZooKeeper's
+    /// ssl.quorum.clientAuth
+    #[arg(long, value_name = "MODE")]
+    #[arg(conflicts_with_all = [
+        "peer_client_cert_auth",
+        "peer_cert_allowed_cn",
+        "peer_cert_allowed_hostname",
+    ])]
+    peer_client_auth: Option<PeerClientAuth>,
     /// Certificate revocation list (CRL) for peers (DER or PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_crl_file: String,
@@ -80,6 +93,12 @@ pub(crate) struct TlsArguments {
     /// Do not verify a connecting peer's address against its certificate, for example behind NAT
     #[arg(long)]
     peer_skip_client_san_verification: bool,
+    /// How a peer's certificate must match its host. Its chain is verified in any case
+    #[arg(long, value_name = "RULES", default_value = "etcd")]
+    peer_host_verification: HostVerification,
+    /// Admit a peer whose certificate names no member's host, even if its CA also serves clients
+    #[arg(long)]
+    peer_skip_member_verification: bool,
     /// Use peer TLS with generated self-signed certificates, which are not verified
     #[arg(long)]
     peer_auto_tls: bool,
@@ -96,6 +115,33 @@ pub(crate) struct TlsArguments {
     /// client, and others
     #[arg(long)]
     strict_certificates: bool,
+    /// Check certificates as Java does: ignore the dates and usages of those in a file of trusted
+    /// CAs, and require the key usage digitalSignature of others
+    #[arg(long, conflicts_with = "strict_certificates")]
+    java_certificate_rules: bool,
+}
+
+/// The values of `--peer-client-auth`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum PeerClientAuth {
+    /// Verify a certificate if the peer presents one
+    Want,
+    /// Ask for no certificate
+    None,
+}
+
+/// The values of `--peer-host-verification`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum HostVerification {
+    /// An alternative name must match the host in the URL, or the address of a connecting peer
+    Etcd,
+    /// An alternative name, or without any the common name, must be the peer's address or the host
+    /// in the URL
+    Zookeeper,
+    /// Like zookeeper, but the name from a reverse lookup of the address counts too
+    ZookeeperReverseDns,
+    /// Any certificate matches
+    None,
 }
 
 fn file(name: &str) -> Option<PathBuf> {
@@ -144,7 +190,17 @@ impl TlsArguments {
         settings.allowed_hostnames = names(&self.peer_cert_allowed_hostname);
         settings.server_name = Some(self.peer_server_name.clone()).filter(|name| !name.is_empty());
         settings.check_address = !self.peer_skip_client_san_verification;
-        settings.application_ca_file = file(&self.trusted_ca_file);
+        settings.client_ca_file = file(&self.peer_client_trusted_ca_file);
+        settings.client_cert_optional = self.peer_client_auth == Some(PeerClientAuth::Want);
+        settings.client_cert_ignored = self.peer_client_auth == Some(PeerClientAuth::None);
+        settings.host_rules = match self.peer_host_verification {
+            HostVerification::Etcd => HostRules::Etcd,
+            HostVerification::Zookeeper => HostRules::ZooKeeper,
+            HostVerification::ZookeeperReverseDns => HostRules::ZooKeeperWithReverseLookup,
+            HostVerification::None => HostRules::Unchecked,
+        };
+        settings.application_ca_file =
+            file(&self.trusted_ca_file).filter(|_| !self.peer_skip_member_verification);
         settings.auto_tls = self.peer_auto_tls;
         settings
     }
@@ -159,6 +215,7 @@ impl TlsArguments {
         protocol.tls13 = newest != "TLS1.2";
         protocol.cipher_suites = names(&self.cipher_suites);
         protocol.strict_certificates = self.strict_certificates;
+        protocol.java_certificate_rules = self.java_certificate_rules;
         protocol
     }
 }
@@ -211,6 +268,7 @@ pub(super) fn check_restrictions(config: &Config) -> Result<(), UnusedRestrictio
         "listen-peer-urls",
         &[
             ("peer-client-cert-auth", peer.client_cert_auth),
+            ("peer-client-trusted-ca-file", peer.client_ca_file.is_some()),
             ("peer-cert-allowed-cn", !peer.allowed_cns.is_empty()),
             ("peer-cert-allowed-hostname", !peer.allowed_hostnames.is_empty()),
         ],

@@ -40,7 +40,7 @@ pub(super) struct ZooKeeperArguments {
         long,
         value_name = "MS",
         default_value_t = 4_000,
-        value_parser = clap::value_parser!(i32).range(100..)
+        value_parser = clap::value_parser!(i32).range(i64::from(Options::MIN_TIMEOUT_MS)..)
     )]
     zookeeper_min_session_timeout: i32,
     /// Maximum session timeout, in milliseconds
@@ -48,7 +48,7 @@ pub(super) struct ZooKeeperArguments {
         long,
         value_name = "MS",
         default_value_t = 40_000,
-        value_parser = clap::value_parser!(i32).range(100..)
+        value_parser = clap::value_parser!(i32).range(i64::from(Options::MIN_TIMEOUT_MS)..)
     )]
     zookeeper_max_session_timeout: i32,
     /// Largest request to accept, in bytes, as jute.maxbuffer; from 128 KiB to 16 MiB
@@ -92,6 +92,10 @@ pub(super) struct ZooKeeperArguments {
     /// stands for an environment variable
     #[arg(long, value_name = "FILE", value_parser = jaas_file)]
     zookeeper_jaas_file: Option<JaasFile>,
+    /// A properties file of Java with values for ${NAME} in the JAAS file, which override the
+    /// environment
+    #[arg(long, value_name = "FILE", value_parser = jaas_properties)]
+    zookeeper_jaas_properties_file: Option<Properties>,
     /// The section of the JAAS file that lists the users, as zookeeper.sasl.serverconfig
     #[arg(long, value_name = "NAME", default_value = "Server")]
     zookeeper_jaas_section: String,
@@ -146,7 +150,7 @@ fn request_bytes(text: &str) -> Result<u32, &'static str> {
         .map_or_else(|| text.parse(), |digits| u32::from_str_radix(digits, 16));
     bytes
         .ok()
-        .filter(|bytes| (128 << 10..=16 << 20).contains(bytes))
+        .filter(|bytes| Options::REQUEST_BYTES.contains(bytes))
         .ok_or("expected a number from 131072 to 16777216")
 }
 
@@ -157,19 +161,39 @@ fn scheme(name: &str) -> Result<Scheme, &'static str> {
 }
 
 fn jaas_file(path: &str) -> Result<JaasFile, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    JaasFile::parse(&text).map_err(|error| error.to_string())
+    JaasFile::read(path.as_ref())
+}
+
+/// The values of the variables in a JAAS file.
+#[derive(Clone)]
+struct Properties(BTreeMap<String, String>);
+
+/// Prints only the names, since the values may be passwords.
+impl std::fmt::Debug for Properties {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+fn jaas_properties(path: &str) -> Result<Properties, String> {
+    let pairs = tenure_zookeeper::site::read_java_properties(path.as_ref());
+    Ok(Properties(pairs.map_err(|error| error.to_string())?.into_iter().collect()))
 }
 
 impl ZooKeeperArguments {
+    fn jaas_variable(&self, name: &str) -> Option<String> {
+        let listed = self.zookeeper_jaas_properties_file.as_ref().and_then(|it| it.0.get(name));
+        listed.cloned().or_else(|| std::env::var(name).ok())
+    }
+
     fn sasl_users(&self) -> Result<BTreeMap<String, String>, JaasError> {
         let Some(file) = &self.zookeeper_jaas_file else { return Ok(BTreeMap::new()) };
-        file.sasl_users(&self.zookeeper_jaas_section, |name| std::env::var(name).ok())
+        file.sasl_users(&self.zookeeper_jaas_section, |name| self.jaas_variable(name))
     }
 
     fn kerberos(&self) -> Result<Option<Kerberos>, JaasError> {
         let Some(file) = &self.zookeeper_jaas_file else { return Ok(None) };
-        let keytab = file.keytab(&self.zookeeper_jaas_section, |name| std::env::var(name).ok())?;
+        let keytab = file.keytab(&self.zookeeper_jaas_section, |name| self.jaas_variable(name))?;
         let names = ShortNames {
             rules: self.zookeeper_kerberos_auth_to_local.clone(),
             removes_host: self.zookeeper_kerberos_remove_host,

@@ -7,9 +7,9 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use tenure_zookeeper::site::{Conversion, Target, ZooCfg};
+use tenure_zookeeper::site::{Conversion, Target, Version, ZooCfg};
 
 const CONFIG_FILE: &str = "tenure.yaml";
 
@@ -26,6 +26,13 @@ pub(super) struct ConvertArguments {
     /// The directory for tenure.yaml, the certificates and the password of root
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
+    /// ZooKeeper's release, such as 3.8.4, which decides its defaults [default: ask the running
+    /// server at its clientPort]
+    #[arg(long, value_name = "VERSION")]
+    zookeeper_version: Option<Version>,
+    /// Convert although this setting cannot be honoured; may be repeated
+    #[arg(long, value_name = "NAME", allow_hyphen_values = true)]
+    accept_loss: Vec<String>,
     /// The server's id [default: the file myid in its dataDir]
     #[arg(long, value_name = "ID")]
     myid: Option<u64>,
@@ -39,7 +46,11 @@ pub(super) struct ConvertArguments {
     /// on the same host
     #[arg(long, value_name = "PORT", default_value_t = 2380)]
     peer_port: u16,
-    /// The loopback port for etcd's API, through which the cluster is administered
+    /// The host at which the member serves etcd's API, without TLS. With one that the other hosts
+    /// can reach, `tenure top` and the commands with --cluster see all members
+    #[arg(long, value_name = "HOST", default_value = "127.0.0.1")]
+    etcd_host: String,
+    /// The port for etcd's API, through which the cluster is administered
     #[arg(long, value_name = "PORT", default_value_t = 2379)]
     etcd_port: u16,
     /// The loopback port that accepts `tenure zk migrate`
@@ -47,21 +58,28 @@ pub(super) struct ConvertArguments {
     import_port: u16,
 }
 
-/// Writes the files, and returns the report.
+/// Writes the files, and returns the report. Writes nothing unless a member accepts them.
 pub(super) fn run(arguments: &ConvertArguments) -> anyhow::Result<String> {
-    let &ConvertArguments { myid, peer_port, etcd_port, import_port, .. } = arguments;
-    let directory = std::path::absolute(&arguments.output)?;
-    let data_dir = std::path::absolute(&arguments.data_dir)?;
-    let host = arguments.host.clone();
-    let target = Target { directory, data_dir, id: myid, host, peer_port, etcd_port, import_port };
+    let target = Target {
+        directory: std::path::absolute(&arguments.output)?,
+        data_dir: std::path::absolute(&arguments.data_dir)?,
+        id: arguments.myid,
+        version: arguments.zookeeper_version,
+        host: arguments.host.clone(),
+        peer_port: arguments.peer_port,
+        etcd_host: arguments.etcd_host.clone(),
+        etcd_port: arguments.etcd_port,
+        import_port: arguments.import_port,
+        accepted_losses: arguments.accept_loss.clone(),
+    };
     let pairs = arguments.properties.iter().map(|it| it.split_once('=').unwrap_or((it, "")));
     let properties = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let conversion = ZooCfg::read(&arguments.zoo_cfg)?.convert(&properties, &target)?;
 
-    let mut files = vec![(target.directory.join(CONFIG_FILE), yaml(&conversion))];
-    files.extend(
-        conversion.files.iter().map(|(name, it)| (target.directory.join(name), it.clone())),
-    );
+    check(&conversion)
+        .context("a member would not start with the result, so nothing was written")?;
+
+    let files = files(&conversion, &target.directory);
     for (path, _) in &files {
         ensure!(!path.exists(), "{} exists already", path.display());
     }
@@ -84,11 +102,28 @@ pub(super) fn run(arguments: &ConvertArguments) -> anyhow::Result<String> {
     Ok(report)
 }
 
+/// Lets the member's own code read the result, from a private directory that is removed again.
+fn check(conversion: &Conversion) -> anyhow::Result<()> {
+    let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
+    for (path, content) in files(conversion, directory.path()) {
+        write_private(&path, &content).with_context(|| path.display().to_string())?;
+    }
+    let prefix = format!("{}/", directory.path().display());
+    crate::serve::check_file(&directory.path().join(CONFIG_FILE))
+        .map_err(|error| anyhow!("{}", format!("{error:#}").replace(&prefix, "")))
+}
+
+/// Returns the paths and contents of the files, if they are in `directory`.
+fn files(conversion: &Conversion, directory: &Path) -> Vec<(PathBuf, String)> {
+    let others = conversion.files.iter().map(|it| (directory.join(it.name), it.content.clone()));
+    [(directory.join(CONFIG_FILE), yaml(conversion, directory))].into_iter().chain(others).collect()
+}
+
 /// Returns the text of the configuration file.
-fn yaml(conversion: &Conversion) -> String {
-    let mut keys: Vec<_> = conversion
-        .keys
-        .iter()
+fn yaml(conversion: &Conversion, directory: &Path) -> String {
+    let path = |name| directory.join(name).to_string_lossy().into_owned();
+    let paths = conversion.files.iter().map(|file| (file.key, path(file.name)));
+    let mut keys: Vec<_> = (conversion.keys.iter().cloned().chain(paths))
         .map(|(key, value)| (key.split_once('.').unwrap_or(("", key)), value))
         .collect();
     keys.sort_by_key(|((block, _), _)| *block);
@@ -102,7 +137,7 @@ fn yaml(conversion: &Conversion) -> String {
         }
         let indent = if block.is_empty() { "" } else { "  " };
         // A string of JSON is one of YAML too.
-        let value = if value == "true" { true.into() } else { serde_json::Value::from(&**value) };
+        let value = if value == "true" { true.into() } else { serde_json::Value::from(value) };
         let _ = writeln!(text, "{indent}{key}: {value}");
     }
     text

@@ -177,7 +177,8 @@ async fn a_converted_server_with_a_protected_znode_saves_a_snapshot_and_adds_a_m
         if output.status.success() { Ok(text) } else { Err(text) }
     };
     let ports = format!("--peer-port={peer} --etcd-port={etcd} --import-port={import}");
-    let report = run(&format!("zk convert-config zoo.cfg --output=. --data-dir=data {ports}"));
+    let options = format!("--output=. --data-dir=data --zookeeper-version=3.10.0 {ports}");
+    let report = run(&format!("zk convert-config zoo.cfg {options}"));
     assert!(report.expect("a conversion").contains("--user root --password-file"));
     let metadata = std::fs::metadata(directory.join("root.password")).expect("a password");
     assert_eq!(metadata.permissions().mode() & 0o777, 0o600);

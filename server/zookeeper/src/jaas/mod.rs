@@ -7,7 +7,8 @@
 mod tokens;
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::path::Path;
+use std::{fmt, fs};
 
 use self::tokens::{Token, Tokens};
 use crate::kerberos::Keytab;
@@ -54,6 +55,9 @@ pub enum JaasError {
     /// The password of this user consists only of variables that are empty.
     #[error("the variables in the password of `{0}` are empty")]
     EmptyVariables(String),
+    /// The name or the password of this user has bytes that are not UTF-8.
+    #[error("the name or the password of `{0}` is not UTF-8")]
+    Encoding(String),
 }
 
 /// A parsed JAAS file. Its `Debug` output has only the names of the sections.
@@ -69,6 +73,16 @@ impl fmt::Debug for JaasFile {
 }
 
 impl JaasFile {
+    /// Reads a JAAS file. As in Java, its comments need not be UTF-8.
+    ///
+    /// # Errors
+    ///
+    /// Fails with a human-readable message if the file cannot be read or parsed.
+    pub fn read(path: &Path) -> Result<JaasFile, String> {
+        let bytes = fs::read(path).map_err(|error| error.to_string())?;
+        JaasFile::parse(&String::from_utf8_lossy(&bytes)).map_err(|error| error.to_string())
+    }
+
     /// Parses the text of a JAAS file.
     ///
     /// # Errors
@@ -111,6 +125,10 @@ impl JaasFile {
         }
         for (option, template) in options {
             let Some(user) = option.strip_prefix("user_") else { continue };
+            // Java replaces such bytes too, but not always with as many characters.
+            if [user, template].iter().any(|it| it.contains(char::REPLACEMENT_CHARACTER)) {
+                return Err(JaasError::Encoding(user.to_owned()));
+            }
             let password = expand(template, &variable)
                 .ok_or_else(|| JaasError::UnsetVariable(user.to_owned()))?;
             if password.is_empty() && !template.is_empty() {

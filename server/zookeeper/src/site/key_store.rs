@@ -3,8 +3,8 @@
 //! The libraries for JKS, PKCS#12 and encrypted keys add some 60 crates, so they are behind the
 //! feature `key-stores`, which the released binary has.
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
+use regex_lite::Regex;
+use tenure_net::tls::{PemBlock, pem_blocks, to_pem as pem};
 
 const CERTIFICATE: &str = "CERTIFICATE";
 const PRIVATE_KEY: &str = "PRIVATE KEY";
@@ -18,62 +18,83 @@ pub(super) struct KeyStore {
     trusted: Vec<String>,
 }
 
-fn pem(label: &str, der: &[u8]) -> String {
-    let lines: Vec<_> = der.chunks(48).map(|chunk| BASE64_STANDARD.encode(chunk)).collect();
-    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
+/// Returns the text of a store, if it is in the format PEM. Comments may have any encoding.
+fn pem_text(bytes: &[u8]) -> Option<String> {
+    let text = String::from_utf8_lossy(bytes);
+    text.contains("-----BEGIN ").then(|| text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// Returns the label and the content of each block of a PEM file.
-fn blocks(text: &str) -> Option<Vec<(&str, Vec<u8>)>> {
-    let blocks = text.split("-----BEGIN ").skip(1).map(|block| {
-        let (label, rest) = block.split_once("-----")?;
-        let encoded: String = rest.split_once("-----END ")?.0.split_whitespace().collect();
-        Some((label, BASE64_STANDARD.decode(encoded).ok()?))
-    });
-    blocks.collect()
+/// Returns the certificates in a PEM file.
+fn certificates(text: &str) -> Result<Vec<String>, String> {
+    let is_certificate = |block: &PemBlock| block.label.ends_with(CERTIFICATE);
+    let blocks: Vec<_> = pem_blocks(text).into_iter().filter(is_certificate).collect();
+    // ZooKeeper takes a block that begins anywhere in a line, and none with a blank in its body.
+    let pattern = r"(?i)-BEGIN\s.*CERTIFICATE[^-]*-+\s+[a-z0-9+/=\r\n]+-+END\s.*CERTIFICATE";
+    let count = Regex::new(pattern).expect("it is valid").find_iter(text).count();
+    if count != blocks.len() {
+        return Err(format!(
+            "ZooKeeper finds {count} certificates in it, and a member {}: remove the blocks that \
+             are indented, commented out in part, or malformed",
+            blocks.len()
+        ));
+    }
+    Ok(blocks.iter().map(|block| pem(CERTIFICATE, first_value(&block.contents))).collect())
+}
+
+/// Returns the first value in `der`. Java ignores the settings that follow it in a `TRUSTED
+/// CERTIFICATE`.
+fn first_value(der: &[u8]) -> &[u8] {
+    let len = match *der {
+        [_, 0x81, len, ..] => 3 + usize::from(len),
+        [_, 0x82, high, low, ..] => 4 + usize::from(u16::from_be_bytes([high, low])),
+        _ => der.len(),
+    };
+    der.get(..len).unwrap_or(der)
 }
 
 impl KeyStore {
-    /// Reads a store in the format JKS, PKCS#12 or PEM, which is recognized by its content.
-    pub(super) fn parse(bytes: &[u8], password: &str) -> Result<KeyStore, String> {
-        match std::str::from_utf8(bytes) {
-            Ok(text) if text.contains("-----BEGIN ") => KeyStore::from_pem(text, password),
-            _ => libraries::parse(bytes, password),
-        }
-    }
-
-    fn from_pem(text: &str, password: &str) -> Result<KeyStore, String> {
-        let mut certificates = Vec::new();
-        let mut key = None;
-        for (label, der) in blocks(text).ok_or("a PEM block is malformed")? {
-            match label {
-                CERTIFICATE => certificates.push(pem(label, &der)),
-                "ENCRYPTED PRIVATE KEY" if key.is_none() => {
-                    key = Some(pem(PRIVATE_KEY, &libraries::decrypt(&der, password)?));
-                }
-                _ if label.ends_with(PRIVATE_KEY) && key.is_none() => key = Some(pem(label, &der)),
-                _ => {}
+    /// Returns the only private key of a store, and its chain of certificates. The format (JKS,
+    /// PKCS#12 or PEM) is recognized by the content.
+    pub(super) fn identity(bytes: &[u8], password: &str) -> Result<(String, String), String> {
+        let keys = match pem_text(bytes) {
+            Some(text) => {
+                Vec::from_iter(KeyStore::pem_key(&text, password)?.zip(Some(certificates(&text)?)))
             }
-        }
-        let keys = key.map(|key| (key, certificates.clone())).into_iter().collect();
-        Ok(KeyStore { keys, trusted: certificates })
-    }
-
-    /// Returns the only private key, and its chain of certificates.
-    pub(super) fn identity(&self) -> Result<(String, String), String> {
-        match &self.keys[..] {
+            None => libraries::parse(bytes, password)?.keys,
+        };
+        match &keys[..] {
             [(_, chain)] if chain.is_empty() => Err("the key has no certificate".to_owned()),
             [(key, chain)] => Ok((key.clone(), chain.concat())),
             keys => Err(format!("expected one private key, and found {}", keys.len())),
         }
     }
 
-    /// Returns the certificates that Java trusts, which include the first of each key's chain.
-    pub(super) fn authorities(&self) -> Result<String, String> {
-        let own = self.keys.iter().filter_map(|(_, chain)| chain.first());
-        let own = own.filter(|certificate| !self.trusted.contains(certificate));
-        let all: String = self.trusted.iter().chain(own).map(String::as_str).collect();
-        if all.is_empty() { Err("there is no trusted certificate".to_owned()) } else { Ok(all) }
+    /// Returns the first private key in a PEM file.
+    fn pem_key(text: &str, password: &str) -> Result<Option<String>, String> {
+        let block = pem_blocks(text).into_iter().find(|block| block.label.ends_with(PRIVATE_KEY));
+        let Some(PemBlock { label, contents }) = block else { return Ok(None) };
+        Ok(Some(if label == "ENCRYPTED PRIVATE KEY" {
+            pem(PRIVATE_KEY, &libraries::decrypt(&contents, password)?)
+        } else {
+            pem(&label, &contents)
+        }))
+    }
+
+    /// Returns the certificates of a store that Java trusts, which include the first of each key's
+    /// chain, and whether the store is in the format PEM.
+    pub(super) fn authorities(bytes: &[u8], password: &str) -> Result<(String, bool), String> {
+        let text = pem_text(bytes);
+        let store = match &text {
+            Some(text) => KeyStore { trusted: certificates(text)?, ..KeyStore::default() },
+            None => libraries::parse(bytes, password)?,
+        };
+        let own = store.keys.iter().filter_map(|(_, chain)| chain.first());
+        let own = own.filter(|certificate| !store.trusted.contains(certificate));
+        let all: String = store.trusted.iter().chain(own).map(String::as_str).collect();
+        if all.is_empty() {
+            return Err("there is no trusted certificate".to_owned());
+        }
+        Ok((all, text.is_some()))
     }
 }
 

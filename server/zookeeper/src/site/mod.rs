@@ -4,14 +4,17 @@ mod convert;
 mod ensemble;
 mod key_store;
 mod properties;
+mod running;
 mod settings;
+mod version;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub use self::convert::{Conversion, Target};
+pub use self::convert::{Conversion, ConvertedFile, Target};
 pub use self::ensemble::{Ensemble, Server};
+pub use self::version::Version;
 
 /// The reason why a file of ZooKeeper cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -77,11 +80,19 @@ pub fn read_myid(data_dir: &Path) -> Result<u64, SiteError> {
     id.ok_or_else(|| error_at(&path, &"expected the number of a server"))
 }
 
+/// Returns the keys and values in a properties file of Java, in order.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read, or has a malformed Unicode escape.
+pub fn read_java_properties(path: &Path) -> Result<Vec<(String, String)>, SiteError> {
+    let bytes = fs::read(path).map_err(|error| error_at(path, &error))?;
+    properties::parse(&bytes).ok_or_else(|| error_at(path, &"a \\u escape is malformed"))
+}
+
 /// Reads a properties file. As in ZooKeeper, keys and values are trimmed.
 fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, SiteError> {
-    let bytes = fs::read(path).map_err(|error| error_at(path, &error))?;
-    let pairs =
-        properties::parse(&bytes).ok_or_else(|| error_at(path, &"a \\u escape is malformed"))?;
+    let pairs = read_java_properties(path)?;
     let trim = |text: &str| text.trim_matches(|it| it <= ' ').to_owned();
     Ok(pairs.iter().map(|(key, value)| (trim(key), trim(value))).collect())
 }

@@ -3,6 +3,8 @@
 //! `tests/properties.rs` compares this parser with Java's. The crate `jprop` misreads indented
 //! lines, and `java-properties` would add `regex` and `encoding_rs` to every build.
 
+use std::collections::BTreeMap;
+
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
 /// Returns the keys and values in a file, in order; `None` if a Unicode escape is malformed.
@@ -27,6 +29,18 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Vec<(String, String)>> {
         }
     }
     Some(pairs)
+}
+
+/// Returns the text of a file with these keys and values.
+pub(super) fn format(entries: &BTreeMap<String, String>) -> String {
+    let escape = |text: &str| -> String {
+        let unit = |unit: u16| match char::from_u32(unit.into()) {
+            Some(it) if it.is_ascii_alphanumeric() || "./_-@".contains(it) => it.to_string(),
+            _ => format!("\\u{unit:04x}"),
+        };
+        text.encode_utf16().map(unit).collect()
+    };
+    entries.iter().map(|(key, value)| escape(key) + "=" + &escape(value) + "\n").collect()
 }
 
 /// Splits an entry at the first blank, `=` or `:` that is not escaped.

@@ -4,17 +4,21 @@ use std::collections::BTreeMap;
 
 /// The keys that ZooKeeper reads from `zoo.cfg` itself, and that Tenure has a use for. ZooKeeper
 /// turns any key that it does not know into the system property `zookeeper.KEY`.
-const FILE_KEYS: [&str; 11] = [
+const FILE_KEYS: [&str; 15] = [
     "clientPort",
     "clientPortAddress",
     "dataDir",
     "localSessionsEnabled",
+    "localSessionsUpgradingEnabled",
     "maxClientCnxns",
     "maxSessionTimeout",
     "minSessionTimeout",
+    "quorumListenOnAllIPs",
+    "reconfigEnabled",
     "secureClientPort",
     "secureClientPortAddress",
     "sslQuorum",
+    "standaloneEnabled",
     "tickTime",
 ];
 
@@ -35,13 +39,43 @@ impl Settings {
         Settings(properties.iter().map(named).chain(zoo_cfg.clone()).collect())
     }
 
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// Whether a setting is `true` in any case, as in Java.
+    pub(super) fn is_true(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
     pub(super) fn take(&mut self, name: &str) -> Option<String> {
         self.0.remove(name)
     }
 
-    /// Takes a setting that is on if it is `true` in any case, as in Java.
+    /// Takes a setting for which an empty value is none.
+    pub(super) fn take_text(&mut self, name: &str) -> Option<String> {
+        self.take(name).filter(|value| !value.is_empty())
+    }
+
+    /// Takes a setting that is on or off; `None` if it is not set.
+    pub(super) fn take_switch(&mut self, name: &str) -> Option<bool> {
+        let is_on = self.is_true(name);
+        self.take(name).map(|_| is_on)
+    }
+
+    /// Takes a setting that is off by default.
     pub(super) fn take_bool(&mut self, name: &str) -> bool {
-        self.take(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        self.take_switch(name) == Some(true)
+    }
+
+    /// Takes a number as Java's `Integer.getInteger` does: it may be hexadecimal or octal, and a
+    /// malformed one counts as not set.
+    pub(super) fn take_property_number(&mut self, name: &str) -> Option<i32> {
+        let text = self.take(name)?;
+        let hexadecimal = ["0x", "0X", "#"].iter().find_map(|prefix| text.strip_prefix(prefix));
+        let radix = if text.starts_with('0') { 8 } else { 10 };
+        let (digits, radix) = hexadecimal.map_or((&*text, radix), |digits| (digits, 16));
+        i32::from_str_radix(digits, radix).ok()
     }
 
     pub(super) fn take_number(&mut self, name: &str) -> Result<Option<i32>, String> {
