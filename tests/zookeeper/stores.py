@@ -17,11 +17,12 @@ def converter():
     return shutil.copy(programs.TARGET / "debug/tenure", programs.DIRECTORY / "tenure-key-stores")
 
 
-def convert(server, *arguments):
+def convert(server, *arguments, reads_key_stores=True):
     """Converts the files of a ZooKeeper server. Returns the report, and the member's command."""
+    binary = converter() if reads_key_stores else programs.tenure()
     directory = server.data_dir.with_name(f"{server.name}-tenure")
     options = ["--output", directory, "--data-dir", directory / "data", *arguments]
-    report = output(converter(), "zk", "convert-config", server.data_dir / "zoo.cfg", *options)
+    report = output(binary, "zk", "convert-config", server.data_dir / "zoo.cfg", *options)
     return report, [programs.tenure(), "serve", "--config-file", directory / "tenure.yaml"]
 
 

@@ -50,12 +50,17 @@ def common_name(tag, content):
 ECDSA_WITH_SHA256 = with_oid("2a8648ce3d040302")
 IS_CA = with_oid("551d13", der(OCTET_STRING, der(SEQUENCE, der(BOOLEAN, b"\xff"))))
 LOOPBACK = with_oid("551d11", der(OCTET_STRING, der(SEQUENCE, der(IP_ADDRESS, b"\x7f\0\0\1"))))
+FOR_SERVERS = with_oid("551d25", der(OCTET_STRING, with_oid("2b06010505070301")))
+FOR_KEY_AGREEMENT = with_oid("551d0f", der(OCTET_STRING, der(BIT_STRING, b"\3\x08")))
+IS_NO_CA = with_oid("551d13", der(OCTET_STRING, der(SEQUENCE)))
+ELSEWHERE = with_oid("551d11", der(OCTET_STRING, der(SEQUENCE, der(IP_ADDRESS, b"\xc0\0\2\x4d"))))
 
 
-def issue(directory, name, subject=None, issuer="ca", extension=LOOPBACK):
+def issue(directory, name, subject=None, issuer="ca", extension=LOOPBACK, last_year=49):
     """Writes a certificate to NAME.crt, and both its key and the certificate to NAME.pem.
 
     `subject` has the tag and the content of the common name, which by default is `name`.
+    `extension` may be several, and `last_year` has two digits.
     """
     programs.debian("openssl")
 
@@ -63,13 +68,14 @@ def issue(directory, name, subject=None, issuer="ca", extension=LOOPBACK):
         return run("openssl", *line.split(), cwd=directory, text=False, **options).stdout
 
     openssl(f"genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out {name}.pem")
+    last_day = b"%d1231000000Z" % last_year
     signed = der(
         SEQUENCE,
         der(VERSION, der(INTEGER, b"\2")),
         der(INTEGER, b"\1", secrets.token_bytes(8)),
         ECDSA_WITH_SHA256,
         common_name(UTF8, issuer.encode()),
-        der(SEQUENCE, der(UTC_TIME, b"200101000000Z"), der(UTC_TIME, b"491231000000Z")),
+        der(SEQUENCE, der(UTC_TIME, b"200101000000Z"), der(UTC_TIME, last_day)),
         common_name(*(subject or (UTF8, name.encode()))),
         openssl(f"pkey -in {name}.pem -pubout -outform DER"),
         der(EXTENSIONS, der(SEQUENCE, extension)),
