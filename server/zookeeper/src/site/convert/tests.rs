@@ -298,8 +298,8 @@ fn each_direction_has_its_own_stores() {
         "peer-client-trusted-ca-file",
         "peer-transport-security.client-cert-file",
     ];
-    site.gives(&Vec::from_iter(keys.into_iter().zip([TWO, ONE, TWO, TWO])));
-    site.version("3.9.3").gives(&Vec::from_iter(keys.into_iter().zip([ONE, ONE, "", ""])));
+    site.gives(&keys.into_iter().zip([TWO, ONE, TWO, TWO]).collect::<Vec<_>>());
+    site.version("3.9.3").gives(&keys.into_iter().zip([ONE, ONE, "", ""]).collect::<Vec<_>>());
     Site::new(&format!("{SECURE}ssl.clientAuth=want")).gives(&[("zookeeper-client-auth", "none")]);
     Site::new(&format!("{PAIR}{QUORUM}ssl.quorum.clientAuth=none"))
         .gives(&[("peer-client-auth", "none")]);
@@ -328,13 +328,13 @@ fn the_hosts_of_peers_are_verified_as_in_the_release() {
 #[test]
 fn versions_and_suites_of_tls_are_carried_over() {
     let site = |lines| Site::new(&[SECURE, TRUST, lines].concat());
-    let suite = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
+    let gcm = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
     site("ssl.enabledProtocols=TLSv1.3").gives(&[("tls-min-version", "TLS1.3")]);
     site("ssl.protocol=TLSv1.3").version("3.8.4").gives(&[("tls-min-version", "TLS1.3")]);
     site("").version("3.9.3").gives(&[("tls-min-version", "TLS1.3")]);
     site("ssl.protocol=TLSv1.3").gives(&[("tls-min-version", "")]);
-    let suites = format!("ssl.ciphersuites={suite},TLS_RSA_WITH_AES_128_CBC_SHA");
-    site(&suites).gives(&[("cipher-suites", suite), ("tls-max-version", "TLS1.2")]);
+    let suites = format!("ssl.ciphersuites={gcm},TLS_RSA_WITH_AES_128_CBC_SHA");
+    site(&suites).gives(&[("cipher-suites", gcm), ("tls-max-version", "TLS1.2")]);
     site("ssl.ciphersuites=TLS_RSA_WITH_AES_128_CBC_SHA").is_refused("ssl.ciphersuites allows");
 }
 
