@@ -282,8 +282,8 @@ async fn a_client_without_a_certificate_verifies_the_name_and_the_crl() {
         });
         let (near, far) = tokio::net::UnixStream::pair().expect("sockets");
         let (connected, _) = tokio::join!(
-            client.connect(host, Socket::Right(tokio_util::either::Either::Left(near))),
-            server.accept(Socket::Right(tokio_util::either::Either::Left(far)))
+            client.connect(host, Socket::Right(Either::Left(near))),
+            server.accept(Socket::Right(Either::Left(far)))
         );
         assert_eq!(connected.is_ok(), is_accepted, "{host} as {server_name:?}");
     }
