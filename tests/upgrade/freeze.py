@@ -54,7 +54,7 @@ def record(sandbox: Sandbox) -> Json:
     clients = enable_authentication(n1)
     add_sockets(cluster)
     before_first_round = applied_index(n1)
-    migration.migrate(sandbox, import_address)
+    migration.migrate(sandbox, import_address, n1.zookeeper_address)
     write_round(n1, clients, 1)
     take_checkpoint(n1)
     take_checkpoint(n3)

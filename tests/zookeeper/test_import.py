@@ -170,7 +170,7 @@ def test_names_passwords_and_session_timeouts_are_kept(sandbox, algorithm):
 
 
 def test_a_snapshot_without_logs(sandbox):
-    """The import accepts a snapshot alone, as ZooKeeper does, and warns."""
+    """The import accepts a snapshot alone, as ZooKeeper does, but only with a flag."""
     zookeeper = reference_server(sandbox).start()
     create_examples(zookeeper)
     zookeeper.kill()
@@ -180,13 +180,15 @@ def test_a_snapshot_without_logs(sandbox):
         log.unlink()
 
     cluster = Cluster(sandbox, 1, zookeeper=True).start()
-    assert "there is no log.ZXID" in import_files(cluster, zookeeper)
+    with pytest.raises(CommandFailed, match=r"there is no log\.ZXID"):
+        import_files(cluster, zookeeper)
+    import_files(cluster, zookeeper, "--skip-missing-log")
     check_examples(cluster)
     check_examples(zookeeper.start())
 
 
 def test_logs_of_zookeeper_3_4_without_a_snapshot(sandbox):
-    """The import accepts logs without digests, and says that it has not verified them."""
+    """The import accepts logs without digests only with a flag."""
     zookeeper = Ensemble(sandbox, 3, "-cp", programs.class_path("zookeeper-3.4")).start()
     create_examples(zookeeper)
     zookeeper.kill()
@@ -194,5 +196,7 @@ def test_logs_of_zookeeper_3_4_without_a_snapshot(sandbox):
         snapshot.unlink()
 
     cluster = Cluster(sandbox, 1, zookeeper=True).start()
-    assert "not verified" in import_files(cluster, zookeeper)
+    with pytest.raises(CommandFailed, match="--skip-verification"):
+        import_files(cluster, zookeeper)
+    assert "not verified" in import_files(cluster, zookeeper, "--skip-verification")
     check_examples(cluster)

@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 import time
+import types
 
 import pytest
 
@@ -44,6 +45,8 @@ class Site:
             *command,
             "--config",
             self.servers[0].data_dir / "zoo.cfg",
+            # The servers share a host, so zoo.cfg has the port of only one.
+            f"--zookeeper={self.zookeeper.connect_string}",
             *arguments,
             *directories,
         ]
@@ -51,11 +54,12 @@ class Site:
     def run(self, *arguments, **options):
         return output(*self.command(*arguments, **options), stderr=subprocess.STDOUT)
 
-    def import_ahead(self, **options):
+    def import_ahead(self, *arguments, **options):
         """Starts a migration, and returns its process once it waits for `cut_over`."""
         self.signal = self.sandbox.path / f"stopped-{time.monotonic_ns()}"
         wait = f"while [ -d {self.sandbox.path} -a ! -e {self.signal} ]; do sleep 0.02; done"
-        process = self.sandbox.start("migrate", *self.command("--cutover-command", wait, **options))
+        command = self.command("--cutover-command", wait, *arguments, **options)
+        process = self.sandbox.start("migrate", *command)
         process.wait_for_log("cutting over")
         return process
 
@@ -110,19 +114,20 @@ def test_sessions_watches_and_late_writes_survive(sandbox, has_election):
         print(site.cut_over(migration))
         assert site.checksums() == files
 
+        guess = types.SimpleNamespace(id=watcher.id, password=bytes(16))
+        assert wire.Session(address, resumes=guess).id == 0, "a session needs its password"
         resumed = resume(address, watcher, last_zxid=seen_zxid)
         assert (resumed.id, resumed.timeout_ms) == (watcher.id, watcher.timeout_ms)
-        assert resumed.password != watcher.password
+        assert resumed.password == watcher.password
         resumed.call(wire.EXISTS, "/", False)
         assert_tree(first, expected)
-        assert wire.Session(address, resumes=watcher).id == 0, "the old password is void"
         frames = resumed.exchange(
             (wire.SET_WATCHES, wire.Long(seen_zxid), ["/missed", "/later"], [], [])
         )
         assert [it.body[1] for it in frames if it.opcode == "event"] == [b"/missed"]
         assert resumed.exchange((wire.SET_DATA, "/later", b"", -1))[0].body[1] == b"/later"
 
-        # A session that is still unclaimed survives a restart of all members.
+        # A session that has not been resumed survives a restart of all members.
         site.cluster.kill()
         site.cluster.start()
         writer = resume(address, writer)
@@ -143,7 +148,7 @@ def test_the_newest_log_of_the_quorum_counts(sandbox):
     behind.kill()
     zk(leader.zookeeper_address, "create", "/late")
     site.zookeeper.kill()
-    site.run(directories=[behind.data_dir, other.data_dir])
+    site.run("--assume-current", directories=[behind.data_dir, other.data_dir])
     eventually("the write is there", lambda: zk(behind.zookeeper_address, "stat", "/late"))
 
 
@@ -153,9 +158,10 @@ def test_a_refused_or_interrupted_migration_leaves_zookeeper_usable(sandbox):
     for server in site.servers:
         zk(server.zookeeper_address, "create", f"/{server.name}")
     for arguments, directories, message in [
-        ([], [first.data_dir], "pass the directories of at least 2"),
-        ([], [first.data_dir] * 2, "is of server 1 too"),
-        ([], None, "still listens"),
+        ([], None, "--cutover-command"),
+        (["--dry-run"], [first.data_dir], "pass the directories of at least 2"),
+        (["--dry-run"], [first.data_dir] * 2, "is of server 1 too"),
+        (["--assume-current"], None, "still listens"),
         (["--cutover-command=true"], None, "still listens"),
         (["--cutover-command=false"], None, "the import is undone"),
     ]:
@@ -168,17 +174,13 @@ def test_a_refused_or_interrupted_migration_leaves_zookeeper_usable(sandbox):
         lambda: not site.cluster.members[0].metrics()["tenure_zookeeper_sessions"],
     )
 
-    # Copies that were made before the last write.
+    # Copies that nothing updates would lack the last writes.
     copies = [shutil.copytree(it.data_dir, f"{it.data_dir}-copy") for it in (first, second)]
     owner = wire.Session(first.zookeeper_address)
     owner.create("/owned", mode=wire.EPHEMERAL)
-    migration = site.import_ahead(directories=copies)
-    time.sleep(1)
-    site.zookeeper.kill()
-    with pytest.raises(AssertionError, match="must copy them after"):
-        site.cut_over(migration)
+    with pytest.raises(CommandFailed, match=r"nothing has been changed.*--copy-command"):
+        site.run("--cutover-command=false", directories=copies)
 
-    site.zookeeper.start()
     migration = site.import_ahead()
     migration.send_signal(signal.SIGTERM)
     with pytest.raises(AssertionError, match="can be started again: interrupted"):
@@ -187,13 +189,19 @@ def test_a_refused_or_interrupted_migration_leaves_zookeeper_usable(sandbox):
     migration = site.import_ahead()
     site.zookeeper.kill()
     migration.send_signal(signal.SIGKILL)
+    assert "can be started again" in zk(site.import_address, "abort")
     site.zookeeper.start()
     owner = resume(first.zookeeper_address, owner)
     assert "tenure" not in four_letter_word(first.zookeeper_address, "srvr").splitlines()[0]
 
     site.zookeeper.kill()
-    eventually("the interrupted import is undone", site.run, interval=1)
+    copy = "; ".join(f"cp -rT {it.data_dir} {it.data_dir}-copy" for it in (first, second))
+    site.run("--assume-current", "--copy-command", copy, directories=copies)
     assert resume(first.zookeeper_address, owner).id == owner.id != 0
+    with pytest.raises(CommandFailed, match="do NOT start ZooKeeper"):
+        zk(site.import_address, "abort")
+    with pytest.raises(CommandFailed, match="Error: the cluster has taken over"):
+        site.run("--dry-run")
 
 
 def test_the_pause_for_a_million_znodes(sandbox, quick):

@@ -32,7 +32,7 @@ def lose_quorum(servers):
     return address
 
 
-def test_only_new_sessions_that_ask_for_it_can_read(servers):
+def test_only_sessions_without_ephemerals_that_ask_for_it_can_read(servers):
     first = servers.members[0].zookeeper_address
     owner = wire.Session(first, read_only=True)
     assert not owner.is_read_only
@@ -81,3 +81,13 @@ def test_stock_clients_read_and_are_handed_back(servers):
         servers.start()
         eventually("the client has a quorum again", lambda: client.client_state == "CONNECTED")
         client.set("/a", b"new")
+
+
+def test_a_connected_client_goes_on_reading(servers):
+    retry = {"max_tries": -1, "backoff": 1}
+    address = servers.members[0].zookeeper_address
+    with kazoo_client(address, read_only=True, connection_retry=retry) as client:
+        assert client.client_state == "CONNECTED"
+        lose_quorum(servers)
+        eventually("the client is read-only", lambda: client.client_state == "CONNECTED_RO")
+        assert client.get("/a")[0] == b"data"

@@ -83,10 +83,10 @@ def read_tree(address):
     return tree
 
 
-def import_files(cluster, ensemble):
+def import_files(cluster, ensemble, *flags):
     """Imports the files of a stopped ZooKeeper, and returns the report with its warnings."""
     data_dir = ensemble.members[0].data_dir
-    report = zk(cluster.connect_string, "import", data_dir, stderr=subprocess.STDOUT)
+    report = zk(cluster.connect_string, "import", data_dir, *flags, stderr=subprocess.STDOUT)
     assert "imported;" in report, report
     return report
 

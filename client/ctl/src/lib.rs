@@ -47,6 +47,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use commands::admin;
 pub use commands::admin::du::SnapshotUsage;
+pub use commands::admin::export::ZnodeExport;
 pub use commands::key_restore::KeyRestore;
 pub use commands::restore::{MemberArguments, RestoreArguments};
 pub use options::Format;

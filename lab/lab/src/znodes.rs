@@ -13,7 +13,7 @@ pub(crate) fn entry(command: &TreeCommand) -> String {
         }
         TreeCommand::Renew(_) => "renew".to_owned(),
         TreeCommand::Expire { .. } | TreeCommand::EndSession(_) => "expire".to_owned(),
-        TreeCommand::Configure { .. } => "config".to_owned(),
+        TreeCommand::Configure { .. } | TreeCommand::HandBack => "config".to_owned(),
     }
 }
 

@@ -185,6 +185,8 @@ macro_rules! with_table {
                 Root Local => unary admin.disconnect;
             "/tenurepb.Admin/EndSession" ["tenure/session/end"]
                 Root Quorum => unary admin.end_session;
+            "/tenurepb.Admin/ExportZnodes" ["tenure/znodes/export"]
+                Root Quorum => stream admin.export_znodes;
             "/tenurepb.Admin/SetQuota" ["tenure/quota/set"]
                 Root Quorum => unary admin.set_quota;
             "/tenurepb.Admin/ListQuotas" ["tenure/quota/list"]
@@ -243,6 +245,7 @@ impl Method {
             "Snapshot" => "sent a snapshot to a client",
             "Disconnect" => "closed the connections of a client",
             "EndSession" => "ended a ZooKeeper session",
+            "ExportZnodes" => "sent the znodes to a client",
             "SetQuota" => "changed a quota or a write rate",
             _ => "served an administrative call",
         })

@@ -313,8 +313,8 @@ impl StateMachine for Kv {
     type Command = Proposal;
     type Output = Written;
     type Event = Notification;
-    /// Level 2 adds the migration of ZooKeeper's sessions. Level 3 adds idempotency keys, and
-    /// fingerprints and a larger window for the sessions of exactly-once writes.
+    /// Level 2 adds the migration of ZooKeeper's sessions. Level 3 adds their passwords,
+    /// idempotency keys, and fingerprints and a larger window for exactly-once writes.
     const FEATURE_LEVEL: u8 = 3;
     const REPLAY: Option<ReplayMethod<Kv>> = Some(Kv::replay);
     const STOPS_ON_DISAGREEMENT: bool = false;

@@ -20,6 +20,12 @@ pub struct ListenError {
     r#source: io::Error,
 }
 
+impl ListenError {
+    fn is_in_use(&self) -> bool {
+        self.source.kind() == io::ErrorKind::AddrInUse
+    }
+}
+
 /// Binds the listeners for etcd clients, and those for metrics and health probes, as far as
 /// `is_wanted` accepts their scope.
 pub(crate) async fn for_clients(
@@ -63,6 +69,18 @@ pub(crate) async fn for_zookeeper(
     let import =
         open(config, address.url(), tls.as_ref(), "an import", "listen-zookeeper-import-url").await;
     let import = import.map_err(|error| ListenError { url: address.to_string(), ..error })?;
+    // ZooKeeper may hold the ports until the import. Any other error would remain after its stop.
+    for address in &config.listen_zookeeper_urls {
+        let url = address.url();
+        let bound = open(config, url, tls.as_ref(), "ZooKeeper's clients", "listen-zookeeper-urls");
+        if let Some(error) = bound.await.err().filter(|error| !error.is_in_use()) {
+            return Err(ListenError { url: address.to_string(), ..error });
+        }
+    }
+    for url in &config.listen_zookeeper_admin_urls {
+        let bound = open(config, url, tls.as_ref(), "probes", "listen-zookeeper-admin-urls");
+        bound.await.err().filter(|error| !error.is_in_use()).map_or(Ok(()), Err)?;
+    }
     let config = Arc::new(config.clone());
     let bind: Bind = Box::new(move || {
         let config = config.clone();
@@ -71,10 +89,8 @@ pub(crate) async fn for_zookeeper(
             let clients = for_zookeeper_clients(&config, tls.as_ref()).await;
             let clients = clients.map_err(|error| error.to_string())?;
             // The sessions' timeouts are running, so the clients cannot wait for this port.
-            let admin = for_admin_server(&config, tls.as_ref()).await.unwrap_or_else(|error| {
-                tracing::error!(%error, "the AdminServer is off until the next restart");
-                Vec::new()
-            });
+            let admin = for_admin_server(&config, tls.as_ref()).await;
+            let admin = admin.map_err(|error| error.to_string())?;
             Ok(Listeners { clients, admin })
         })
     });
@@ -107,7 +123,14 @@ async fn for_admin_server(
 ) -> Result<Vec<Listener>, ListenError> {
     let mut admin = Vec::new();
     for url in &config.listen_zookeeper_admin_urls {
-        admin.push(open(config, url, tls, "probes", "listen-zookeeper-admin-urls").await?);
+        match open(config, url, tls, "probes", "listen-zookeeper-admin-urls").await {
+            Ok(listener) => admin.push(listener),
+            // A server of an ensemble runs without it too, so the conflict may be an old one.
+            Err(error) if error.is_in_use() => {
+                tracing::error!(%error, "the AdminServer is off until the next restart");
+            }
+            Err(error) => return Err(error),
+        }
     }
     Ok(admin)
 }

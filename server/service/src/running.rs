@@ -192,6 +192,8 @@ impl Running {
         let renewal_policy = Policy::permits(Limit::Renewals, MAX_PIPELINED_RENEWALS, usize::MAX);
         let connections =
             Connections::new(options.max_connections, memory.clone(), metrics.connections.clone());
+        let (predecessor, renewal_metrics) =
+            (options.predecessor.clone(), metrics.renewals.clone());
         let service = Service::new(Shared {
             connections,
             values: ValueReader::new(member.clone(), shares.cache),
@@ -201,12 +203,7 @@ impl Running {
             fitness: detect_unfitness(&member, &options, &mut tasks),
             state,
             reads: ReadBatches::new(),
-            renewals: renewals::start(
-                member.clone(),
-                options.predecessor.clone(),
-                metrics.renewals.clone(),
-                &mut tasks,
-            ),
+            renewals: renewals::start(member.clone(), predecessor, renewal_metrics, &mut tasks),
             renewal_permits: FairQueue::new(renewal_policy),
             member,
             metrics,

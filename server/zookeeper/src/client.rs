@@ -13,7 +13,9 @@ use tokio::time::timeout;
 
 use crate::options::Address;
 use crate::permission::Permission;
-use crate::wire::jute::{Reader, put_acl_entry, put_bytes, put_frame, put_list, put_nullable};
+use crate::wire::jute::{
+    RawAclEntry, Reader, put_acl_entry, put_bytes, put_frame, put_list, put_nullable,
+};
 use crate::wire::opcode;
 use crate::wire::response::put_multi_header;
 
@@ -40,6 +42,34 @@ pub enum ClientError {
 /// A client with one ZooKeeper session, on one connection.
 pub struct Client {
     stream: Stream,
+    address: Address,
+    session: i64,
+}
+
+/// The response to a request, with the last zxid that the server had applied.
+pub(crate) type Reply<T> = (i64, Result<T, ClientError>);
+
+/// The responses of [`Client::inspect`] for one znode.
+pub(crate) struct Inspection {
+    pub(crate) data: Reply<(Option<Bytes>, Stat)>,
+    pub(crate) acl: Reply<Vec<RawAclEntry>>,
+}
+
+/// Sends a four-letter word to a server, and returns the start of its response.
+pub(crate) async fn ask(address: &Address, tls: &Tls, word: [u8; 4]) -> io::Result<String> {
+    const MAX_BYTES: u64 = 4 << 10;
+    let ask = async {
+        socket::prefetch(std::slice::from_ref(address.url())).await;
+        let mut stream =
+            tls::connect(address.url(), socket::connect(address.url()).await?, tls).await?;
+        stream.write_all(&word).await?;
+        stream.flush().await?;
+        let mut text = String::new();
+        // A server that does not know the word may reset the connection.
+        let _ = stream.take(MAX_BYTES).read_to_string(&mut text).await;
+        Ok(text)
+    };
+    timeout(TIMEOUT, ask).await?
 }
 
 impl Client {
@@ -65,7 +95,8 @@ impl Client {
 
     async fn open(address: &Address, tls: &Tls) -> io::Result<Client> {
         let socket = socket::connect(address.url()).await?;
-        let mut client = Client { stream: tls::connect(address.url(), socket, tls).await? };
+        let stream = tls::connect(address.url(), socket, tls).await?;
+        let mut client = Client { stream, address: address.clone(), session: 0 };
         let handshake = |out: &mut Vec<u8>| {
             out.put_i32(0);
             out.put_i64(0);
@@ -73,7 +104,22 @@ impl Client {
             out.put_i64(0);
             put_bytes(&[0; 16], out);
         };
-        client.exchange(&handshake).await.map(|_| client)
+        let mut response = client.exchange(&handshake).await?;
+        // The protocol's version and the timeout come first.
+        let session = response.long().and_then(|_| response.long()).filter(|&id| id != 0);
+        client.session =
+            session.ok_or_else(|| io::Error::other("the server has opened no session"))?;
+        Ok(client)
+    }
+
+    /// The address of the server that this client is connected to.
+    pub fn address(&self) -> &Address {
+        &self.address
+    }
+
+    /// The id of the session.
+    pub fn session(&self) -> i64 {
+        self.session
     }
 
     async fn exchange(&mut self, put: &(dyn Fn(&mut Vec<u8>) + Sync)) -> io::Result<Reader> {
@@ -81,10 +127,14 @@ impl Client {
         put_frame(&mut frame, put);
         self.stream.write_all(&frame).await?;
         self.stream.flush().await?;
+        self.receive().await
+    }
+
+    async fn receive(&mut self) -> io::Result<Reader> {
         let closed =
             || io::Error::other("the server has closed the connection; its log may say why");
         let length = self.stream.read_u32().await.map_err(|_| closed())?;
-        frame.clear();
+        let mut frame = Vec::new();
         let count = (&mut self.stream).take(length.into()).read_to_end(&mut frame).await?;
         if count == length as usize { Ok(Reader(frame.into())) } else { Err(closed()) }
     }
@@ -100,13 +150,35 @@ impl Client {
             out.put_i32(opcode);
             put(out);
         };
-        let mut reader =
-            timeout(TIMEOUT, self.exchange(&request)).await.map_err(io::Error::from)??;
-        let malformed = || io::Error::other("the response is malformed").into();
-        match (reader.int(), reader.long(), reader.int()) {
-            (_, _, Some(0)) => take(&mut reader).ok_or_else(malformed),
-            (_, _, error) => Err(error.map_or_else(malformed, ClientError::Refused)),
+        let reader = timeout(TIMEOUT, self.exchange(&request)).await.map_err(io::Error::from)??;
+        parse_reply(reader, take).1
+    }
+
+    /// Reads the data and the ACL of each of `paths`, with all requests in flight at once.
+    pub(crate) async fn inspect(&mut self, paths: &[&Bytes]) -> io::Result<Vec<Inspection>> {
+        let mut frames = Vec::new();
+        for path in paths {
+            for opcode in [opcode::GET_DATA, opcode::GET_ACL] {
+                put_frame(&mut frames, |out: &mut Vec<u8>| {
+                    out.put_i32(1);
+                    out.put_i32(opcode);
+                    put_bytes(path, out);
+                    out.extend((opcode == opcode::GET_DATA).then_some(0));
+                });
+            }
         }
+        timeout(TIMEOUT, self.stream.write_all(&frames)).await??;
+        self.stream.flush().await?;
+        let mut inspections = Vec::new();
+        for _ in paths {
+            let data = timeout(TIMEOUT, self.receive()).await??;
+            let acl = timeout(TIMEOUT, self.receive()).await??;
+            inspections.push(Inspection {
+                data: parse_reply(data, |reader| Some((reader.nullable()?, reader.stat()?))),
+                acl: parse_reply(acl, Reader::acl),
+            });
+        }
+        Ok(inspections)
     }
 
     async fn read<T>(
@@ -382,6 +454,20 @@ impl Client {
         self.call(opcode::IMPORT, &|out| put_bytes(&bytes, out), |_| Some(())).await
     }
 
+    /// Declares the cluster's move from ZooKeeper finished, so that new sessions get random
+    /// passwords.
+    ///
+    /// # Errors
+    ///
+    /// Fails without the permission ADMIN on `/`, or if there has been no such move.
+    pub async fn finish_migration(&mut self) -> Result<(), ClientError> {
+        self.import(&ImportStep::Finish).await
+    }
+
+    pub(crate) async fn ping(&mut self) -> Result<(), ClientError> {
+        self.call(opcode::PING, &|_| (), |_| Some(())).await
+    }
+
     /// Keeps the session alive until `work` completes, and returns its output.
     ///
     /// # Errors
@@ -393,13 +479,22 @@ impl Client {
             if let Ok(output) = timeout(PING_INTERVAL, &mut work).await {
                 return Ok(output);
             }
-            self.call(opcode::PING, &|_| (), |_| Some(())).await?;
+            self.ping().await?;
         }
     }
 
     /// Closes the session. Errors are ignored, since the session then expires by its timeout.
     pub async fn close(mut self) {
         let _ = self.call(opcode::CLOSE_SESSION, &|_| (), |_| Some(())).await;
+    }
+}
+
+fn parse_reply<T>(mut reader: Reader, take: fn(&mut Reader) -> Option<T>) -> Reply<T> {
+    let malformed = || io::Error::other("the response is malformed").into();
+    let (_xid, zxid) = (reader.int(), reader.long().unwrap_or(0));
+    match reader.int() {
+        Some(0) => (zxid, take(&mut reader).ok_or_else(malformed)),
+        error => (zxid, Err(error.map_or_else(malformed, ClientError::Refused))),
     }
 }
 

@@ -17,7 +17,6 @@ use tenure_workload::{Client, Environment, Members, RETRY_DELAY, Report, Rule, T
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::bucket::FaultyBucket;
-use crate::clients::KeyedWrite;
 use crate::coverage::Event;
 use crate::firewall::Firewall;
 use crate::plan::{Feature, Plan};
@@ -28,6 +27,13 @@ use crate::server::{CLIENT_PORT, ROOT, Server, ZOOKEEPER_PORT, url};
 pub(crate) const LIVENESS_BOUND: Duration = Duration::from_mins(1);
 /// The time for which new connections reuse root's token instead of logging in again.
 pub(crate) const TOKEN_REUSE: Duration = Duration::from_secs(2);
+
+/// A put of the key `name`, which is its idempotency key too.
+#[derive(Clone)]
+pub(crate) struct KeyedWrite {
+    pub(crate) name: String,
+    pub(crate) began_at: Instant,
+}
 
 pub(crate) struct Cluster {
     pub(crate) plan: Rc<Plan>,

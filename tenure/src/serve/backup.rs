@@ -107,7 +107,7 @@ fn byte_count(text: &str) -> Result<u64, &'static str> {
 
 /// Parses a duration in Go's notation or in days (`30d`), which must be between `min` and
 /// `MAX_DAYS`.
-fn duration(text: &str, min: Duration) -> Result<Duration, String> {
+pub(super) fn duration(text: &str, min: Duration) -> Result<Duration, String> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok());
     let other = || {
         tenure_ctl::duration::parse_ns(text)

@@ -12,7 +12,7 @@ use tenure_server::{
 };
 
 use super::auth_token::AuthToken;
-use super::backup::BackupArguments;
+use super::backup::{self, BackupArguments};
 use super::declared::DeclaredArguments;
 use super::discovery::DiscoveryArguments;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
@@ -172,8 +172,8 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "COUNT", default_value_t = 128, help_heading = "Limits")]
     max_txn_ops: usize,
     /// How long an idempotency key is remembered; a later retry is executed again
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = go_duration)]
-    #[arg(help_heading = "Limits")]
+    #[arg(long, value_name = "DURATION", default_value = "10m", help_heading = "Limits")]
+    #[arg(value_parser = |text: &str| backup::duration(text, Duration::from_secs(1)))]
     idempotency_key_retention: Duration,
     /// Memory for idempotency keys, in bytes; beyond it, new keys are refused. 0 for a sixteenth of
     /// the smallest member's memory budget
@@ -398,10 +398,7 @@ impl ServeArguments {
             peer_relay: self.peer_relay,
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
-            idempotency_keys: KeyOptions {
-                retention: self.idempotency_key_retention,
-                max_bytes: Some(self.idempotency_key_bytes).filter(|&bytes| bytes > 0),
-            },
+            idempotency_keys: self.key_options(),
             memory_budget_bytes: self.memory_budget(),
             memory_probe: (self.memory_budget_bytes == 0)
                 .then(|| MemoryProbe(Arc::new(tenure_server::available_memory_bytes))),
@@ -453,6 +450,11 @@ impl ServeArguments {
             steps_down_at_stall: true,
             backup: self.backup.config().map_err(ConfigError::Backup)?,
         })
+    }
+
+    fn key_options(&self) -> KeyOptions {
+        let max_bytes = Some(self.idempotency_key_bytes).filter(|&bytes| bytes > 0);
+        KeyOptions { retention: self.idempotency_key_retention, max_bytes }
     }
 
     fn data_dir_or_default(&self) -> std::path::PathBuf {

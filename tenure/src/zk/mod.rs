@@ -2,30 +2,37 @@
 
 mod convert;
 mod migrate;
+mod script;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tenure_console::ReadZnode;
+use tenure_ctl::ZnodeExport;
 use tenure_net::tls::{Tls, TlsProtocol, TlsSettings};
-use tenure_zookeeper::import::{self, Database};
+use tenure_zookeeper::import::{self, Database, Risks};
 use tenure_zookeeper::{Address, Client, ClientError, Permission, Stat};
 
 use crate::{stderr, stdout};
 
+const DEFAULT_SERVER: &str = "127.0.0.1:2181";
+/// The import port that `convert-config` writes by default.
+const DEFAULT_IMPORT_SERVER: &str = "127.0.0.1:2378";
+
 /// The arguments of `tenure zk`.
 #[derive(Debug, Args)]
 pub(crate) struct ZkArguments {
-    /// The servers, separated by commas: HOST:PORT, or tls://HOST:PORT
+    /// The servers, separated by commas: HOST:PORT, or tls://HOST:PORT [default: 127.0.0.1:2181,
+    /// and for migrate and abort the import port 127.0.0.1:2378]
     #[arg(
         long,
         global = true,
         value_name = "ADDRESSES",
         env = "ZOOKEEPER_SERVERS",
-        default_value = "127.0.0.1:2181",
         value_delimiter = ','
     )]
     server: Vec<Address>,
@@ -134,6 +141,12 @@ enum ZkCommand {
         /// ZooKeeper's dataLogDir, if it has one
         #[arg(long, value_name = "DIR")]
         log_dir: Option<PathBuf>,
+        /// Import a tree that no digest confirms. It may lack znodes
+        #[arg(long)]
+        skip_verification: bool,
+        /// Import although the log is missing or may be cut short. The last writes may be lost
+        #[arg(long)]
+        skip_missing_log: bool,
         /// Only read and verify the files
         #[arg(long)]
         dry_run: bool,
@@ -142,6 +155,14 @@ enum ZkCommand {
     ConvertConfig(convert::ConvertArguments),
     /// Take over from a running ZooKeeper ensemble, so that its clients keep their sessions
     Migrate(migrate::MigrateArguments),
+    /// Make sure that an interrupted migration never completes; fails if it has completed
+    Abort,
+    /// Declare a migration finished, so that new sessions get random passwords
+    Finish,
+    /// Stop serving ZooKeeper's clients, and write files on which ZooKeeper continues
+    ///
+    /// This command uses the etcd port, and needs root.
+    Export(Box<ZnodeExport>),
 }
 
 /// Validates a znode path. For an invalid path, a server would only report that there is no such
@@ -169,15 +190,30 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
         return convert::run(conversion).map(String::into_bytes);
     }
     if let ZkCommand::Migrate(migration) = command {
-        let migrated = runtime()?.block_on(migrate::run(migration, arguments.connect()));
+        let migrated = runtime()?.block_on(migrate::run(arguments, migration));
         return migrated.map(|()| Vec::new());
+    }
+    if let ZkCommand::Export(export) = command {
+        return runtime()?.block_on(export.run()).map(|()| Vec::new()).map_err(anyhow::Error::msg);
+    }
+    if let ZkCommand::Abort = command {
+        return runtime()?.block_on(migrate::abort(arguments)).map(|()| Vec::new());
     }
     // Read the files before the session is opened: reading may take longer than the session
     // timeout.
     let mut database = Database::default();
-    if let ZkCommand::Import { data_dir, log_dir, dry_run } = command {
-        database = import::read(data_dir, log_dir.as_ref().unwrap_or(data_dir))?;
-        migrate::report(&database);
+    if let ZkCommand::Import { data_dir, log_dir, skip_verification, skip_missing_log, dry_run } =
+        command
+    {
+        let risks = Risks {
+            skips_verification: *skip_verification,
+            skips_missing_log: *skip_missing_log,
+            ..Risks::default()
+        };
+        database = import::read(data_dir, log_dir.as_ref().unwrap_or(data_dir), &risks)?;
+        let proof =
+            if database.is_verified { "ZooKeeper's digest matches" } else { "not verified" };
+        migrate::report(&database, proof);
         if *dry_run {
             return Ok(Vec::new());
         }
@@ -195,16 +231,29 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 impl ZkArguments {
-    async fn connect(&self) -> anyhow::Result<Client> {
+    fn servers(&self) -> Vec<Address> {
+        let is_migration = matches!(self.command, ZkCommand::Migrate(_) | ZkCommand::Abort);
+        let default = if is_migration { DEFAULT_IMPORT_SERVER } else { DEFAULT_SERVER };
+        if self.server.is_empty() { Vec::from_iter(default.parse()) } else { self.server.clone() }
+    }
+
+    fn tls(&self) -> anyhow::Result<Arc<Tls>> {
         let mut settings = TlsSettings::default();
         settings.cert_file.clone_from(&self.cert_file);
         settings.key_file.clone_from(&self.key_file);
         settings.trusted_ca_file.clone_from(&self.ca_file);
-        let tls = Tls::for_urls(&settings, &TlsProtocol::lenient(), &[])?;
-        let mut client = Client::connect(&self.server, &tls).await.context(
+        Ok(Tls::for_urls(&settings, &TlsProtocol::lenient(), &[])?)
+    }
+
+    async fn connect(&self) -> anyhow::Result<Client> {
+        let client = Client::connect(&self.servers(), &*self.tls()?).await.context(
             "cannot open a session (check --server; the cluster may have no leader, \
              or be importing)",
         )?;
+        self.authenticate(client).await
+    }
+
+    async fn authenticate(&self, mut client: Client) -> anyhow::Result<Client> {
         if let Some(credentials) = &self.digest {
             client.authenticate(credentials).await?;
         }
@@ -250,7 +299,19 @@ async fn execute(
         ZkCommand::Delete { path, if_version } => {
             (path, client.delete(path, if_version.unwrap_or(-1)).await.map(|()| Vec::new()))
         }
-        ZkCommand::ConvertConfig(_) | ZkCommand::Migrate(_) => unreachable!("`run` has run it"),
+        ZkCommand::ConvertConfig(_)
+        | ZkCommand::Migrate(_)
+        | ZkCommand::Abort
+        | ZkCommand::Export(_) => {
+            unreachable!("`run` has run it")
+        }
+        ZkCommand::Finish => {
+            client.finish_migration().await.context(
+                "this needs the permission ADMIN on /, and a cluster that has taken over from \
+                 ZooKeeper",
+            )?;
+            return Ok(line("new sessions get random passwords".to_owned()));
+        }
         ZkCommand::Import { .. } => {
             import::load(database, client).await?;
             return Ok(line("imported; clients can connect now".to_owned()));

@@ -140,7 +140,7 @@ async fn a_session_takes_1024_writes_in_any_order() {
 
 #[tokio::test]
 async fn the_gateway_honours_and_confirms_a_key() {
-    let cluster = Cluster::with_flags(1, &["--idempotency-key-retention", "24h"]).await;
+    let cluster = Cluster::with_flags(1, &["--idempotency-key-retention", "1d"]).await;
     let port = cluster.members[0].client_port;
     let send = async |headers: &str, body: &str| {
         crate::gateway::exchange(port, "POST", "/v3/kv/put", headers, body).await

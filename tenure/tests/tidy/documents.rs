@@ -25,7 +25,8 @@ fn every_link_has_a_target() {
     for page in files_below(&root().join("docs")).into_iter().chain(top).chain(products) {
         // Images are not UTF-8, and count as empty.
         let text = fs::read_to_string(&page).unwrap_or_default();
-        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let prose: String = text.split("```").step_by(2).collect();
+        let links = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for link in links.filter(|link| !link.contains("://")) {
             let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };

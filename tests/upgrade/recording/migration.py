@@ -17,9 +17,10 @@ LAST_ZXID = 0x2_0000_0009
 # The keys by which a snapshot's znodes refer to their ACLs.
 OPEN_ACL = -1
 PRIVATE_ACL = 1
+JAVA_MULTIPLIER = 0x5DEECE66D
 
 
-def migrate(sandbox: Sandbox, import_address: str) -> None:
+def migrate(sandbox: Sandbox, import_address: str, client_address: str) -> None:
     """Hands `SESSIONS` over to a cluster. Each of them owns an ephemeral znode."""
     directory = sandbox.path / "zookeeper"
     config = f"dataDir={directory}\nclientPortAddress=127.0.0.1\nclientPort={sandbox.port()}\n"
@@ -27,7 +28,18 @@ def migrate(sandbox: Sandbox, import_address: str) -> None:
     (directory / f"snapshot.{LAST_ZXID:x}").write_bytes(_snapshot())
     (directory / f"log.{LAST_ZXID:x}").write_bytes(b"ZKLG" + encode(2, Long(0)) + bytes(64))
     command = ["zk", f"--server={import_address}", "migrate", directory, f"--config={path}"]
+    command += ["--assume-current", "--skip-verification", f"--new-addresses={client_address}"]
     eventually("the migration succeeds", lambda: run(programs.tenure(), *command), seconds=60)
+
+
+def password(session: int) -> bytes:
+    """Returns ZooKeeper's password for a session, which `java.util.Random` generates."""
+    seed = session ^ 0xB3415C00 ^ JAVA_MULTIPLIER
+    words = []
+    for _ in range(4):
+        seed = (seed * JAVA_MULTIPLIER + 11) % (1 << 48)
+        words.append((seed >> 16).to_bytes(4, "little"))
+    return b"".join(words)
 
 
 def _snapshot() -> bytes:

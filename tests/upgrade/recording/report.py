@@ -1,13 +1,16 @@
 """Reads the whole content of a cluster, in the same way from the old release and the new one."""
 
+import contextlib
 import hashlib
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import requests
 
 from tests.harness.sandbox import Sandbox
 from tests.harness.zookeeper import four_letter_word
+from tests.upgrade.recording import migration
 from tests.upgrade.recording.members import SUPERUSER, DeclaredCluster, Json, Member, encoded
 from tests.zookeeper import wire
 
@@ -53,11 +56,13 @@ def content(member: Member, clients: Json) -> Json:
 
 
 def write_once(member: Member, clients: Json, write: Json) -> Json:
-    """Sends a write with its session and serial number, and returns the response or the error."""
-    headers = member.login(write["user"], clients["passwords"][write["user"]]) | {
-        "Grpc-Metadata-tenure-session": f"{write['session']:x}",
-        "Grpc-Metadata-tenure-serial": str(write["serial"]),
-    }
+    """Sends a write with its key or its serial number, and returns the response or the error."""
+    headers = member.login(write["user"], clients["passwords"][write["user"]])
+    if "key" in write:
+        headers["Idempotency-Key"] = write["key"]
+    else:
+        headers["Grpc-Metadata-tenure-session"] = f"{write['session']:x}"
+        headers["Grpc-Metadata-tenure-serial"] = str(write["serial"])
     response = member.post(write["path"], write["body"], headers)
     # The other fields of a header describe the member that responds.
     revision = response.pop("header", {}).get("revision")
@@ -73,9 +78,14 @@ def handshakes(member: Member, clients: Json) -> dict[str, str]:
         return bool(session.timeout_ms)
 
     def handshake(session_id: int, password: bytes) -> str:
-        if is_resumed(session_id, b"another password"):
-            return "any password"
-        return "own password" if is_resumed(session_id, password) else "refused"
+        # The member may also refuse a wrong password by closing the connection.
+        with contextlib.suppress(ConnectionError):
+            guess = SimpleNamespace(id=session_id, password=b"another password")
+            if wire.Session(member.zookeeper_address, resumes=guess).timeout_ms:
+                return "any password"
+        # The recorder of 0.2.0 has noted zeros for an imported session that it has not resumed.
+        own = password if any(password) else migration.password(session_id)
+        return "own password" if is_resumed(session_id, own) else "refused"
 
     sessions = clients["sessions"].items()
     return {id: handshake(int(id, 16), bytes.fromhex(password)) for id, password in sessions}

@@ -21,7 +21,7 @@ def enable_authentication(member: Member) -> Json:
     for path, body in steps:
         response = member.post(f"auth/{path}", body, {})
         assert "error" not in response, response
-    sessions = {f"{id:#x}": bytes(16).hex() for id in migration.SESSIONS}
+    sessions = {f"{id:#x}": migration.password(id).hex() for id in migration.SESSIONS}
     return {"passwords": {"root": ROOT_PASSWORD}, "writes": [], "sessions": sessions}
 
 
@@ -34,7 +34,7 @@ def write_round(member: Member, clients: Json, number: int) -> None:
     _write_keys(member, name, number)
     _write_exactly_once(member, clients, name, number)
     _write_znodes(member, clients, name)
-    _claim_session(member, clients, number)
+    _resume_session(member, clients, number)
 
 
 def _write_user(member: Member, clients: Json, name: str) -> None:
@@ -103,6 +103,11 @@ def _write_exactly_once(member: Member, clients: Json, name: str, number: int) -
         response = write_once(member, clients, write)
         assert ("error" in response) == (user == "root" or "lease" in body), response
         clients["writes"].append(write)
+    # If its key were forgotten, this write would fail, and change nothing else.
+    grant = {"ID": 100 + number, "TTL": LEASE_SECONDS}
+    write = {"user": name, "key": f"grant {number}", "path": "lease/grant", "body": grant}
+    assert "error" not in write_once(member, clients, write)
+    clients["writes"].append(write)
 
 
 def _write_znodes(member: Member, clients: Json, name: str) -> None:
@@ -130,11 +135,11 @@ def _write_znodes(member: Member, clients: Json, name: str) -> None:
     session.disconnect()
 
 
-def _claim_session(member: Member, clients: Json, number: int) -> None:
-    """Claims an imported session. A write ends the time in which any password can claim it."""
-    session = member.connect(migration.SESSIONS[number - 1])
-    assert session.timeout_ms, "an imported session can be claimed"
+def _resume_session(member: Member, clients: Json, number: int) -> None:
+    session_id = migration.SESSIONS[number - 1]
+    session = member.connect(session_id, migration.password(session_id))
+    assert session.timeout_ms, "an imported session can be resumed"
     if number == 1:
-        session.create("/claimed", mode=wire.EPHEMERAL)
+        session.create("/resumed", mode=wire.EPHEMERAL)
     clients["sessions"][f"{session.id:#x}"] = session.password.hex()
     session.disconnect()

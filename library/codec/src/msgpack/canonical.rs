@@ -42,6 +42,7 @@ fn encode(value: &impl Serialize, canonical: Canonical) -> io::Result<(Vec<u8>, 
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_types, reason = "embedders use hash tables")]
 mod tests {
     use std::collections::{HashMap, HashSet};
 
@@ -49,6 +50,7 @@ mod tests {
 
     use super::*;
 
+    #[expect(clippy::needless_pass_by_value, reason = "the callers have temporaries")]
     fn canonical<T: Serialize + DeserializeOwned>(value: T) -> Vec<u8> {
         write(&value).expect("it can be encoded")
     }
@@ -110,7 +112,6 @@ mod tests {
     releases!(so_does_a_flattened_field #[serde(tag = "type")]: #[serde(flatten)]);
 
     #[test]
-    #[allow(clippy::disallowed_types, reason = "embedders use hash tables")]
     fn the_order_of_hash_tables_is_ignored_but_not_that_of_lists() {
         let tables = || {
             let set: HashSet<u32> = (0..50).collect();

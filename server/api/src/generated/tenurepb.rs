@@ -168,6 +168,31 @@ pub struct EndSessionResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportZnodesRequest {
+    /// Whether the cluster first stops serving ZooKeeper's clients, for good.
+    #[prost(bool, tag = "1")]
+    pub hand_back: bool,
+    /// Whether to go on although ZooKeeper could not resume every session.
+    #[prost(bool, tag = "2")]
+    pub expire_sessions: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportZnodesResponse {
+    /// The next part of the file.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub blob: ::prost::bytes::Bytes,
+    /// The other fields are set only in the last message.
+    #[prost(int64, tag = "2")]
+    pub zxid: i64,
+    #[prost(uint64, tag = "3")]
+    pub znodes: u64,
+    #[prost(uint64, tag = "4")]
+    pub sessions: u64,
+    /// The number of znodes with a TTL.
+    #[prost(uint64, tag = "5")]
+    pub ttl_znodes: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Quota {
     #[prost(enumeration = "quota::Kind", tag = "1")]
@@ -188,17 +213,7 @@ pub struct Quota {
 }
 /// Nested message and enum types in `Quota`.
 pub mod quota {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
     #[repr(i32)]
     pub enum Kind {
         /// A limit on the current keys with a prefix.
@@ -258,10 +273,10 @@ pub mod admin_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Reports on the clients of a cluster, and limits them. While authentication is enabled, a call
     /// needs the role root unless its description says otherwise.
     #[derive(Debug, Clone)]
@@ -291,14 +306,13 @@ pub mod admin_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AdminClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -338,14 +352,9 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::LoadRequest>,
         ) -> std::result::Result<tonic::Response<super::LoadResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/Load");
             let mut req = request.into_request();
@@ -357,14 +366,9 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::UsageRequest>,
         ) -> std::result::Result<tonic::Response<super::UsageResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/Usage");
             let mut req = request.into_request();
@@ -375,18 +379,10 @@ pub mod admin_client {
         pub async fn holders(
             &mut self,
             request: impl tonic::IntoRequest<super::HoldersRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::HoldersResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::HoldersResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/Holders");
             let mut req = request.into_request();
@@ -397,22 +393,13 @@ pub mod admin_client {
         pub async fn disconnect(
             &mut self,
             request: impl tonic::IntoRequest<super::DisconnectRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DisconnectResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::DisconnectResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/tenurepb.Admin/Disconnect",
-            );
+            let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/Disconnect");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("tenurepb.Admin", "Disconnect"));
             self.inner.unary(req, path, codec).await
@@ -421,42 +408,42 @@ pub mod admin_client {
         pub async fn end_session(
             &mut self,
             request: impl tonic::IntoRequest<super::EndSessionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::EndSessionResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::EndSessionResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/tenurepb.Admin/EndSession",
-            );
+            let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/EndSession");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("tenurepb.Admin", "EndSession"));
             self.inner.unary(req, path, codec).await
+        }
+        /// Sends the znodes and sessions as a snapshot file of ZooKeeper, in chunks.
+        pub async fn export_znodes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportZnodesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ExportZnodesResponse>>,
+            tonic::Status,
+        > {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/ExportZnodes");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenurepb.Admin", "ExportZnodes"));
+            self.inner.server_streaming(req, path, codec).await
         }
         /// Replaces the limits of a prefix or a user. A request without limits removes them.
         pub async fn set_quota(
             &mut self,
             request: impl tonic::IntoRequest<super::SetQuotaRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetQuotaResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::SetQuotaResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/SetQuota");
             let mut req = request.into_request();
@@ -468,22 +455,13 @@ pub mod admin_client {
         pub async fn list_quotas(
             &mut self,
             request: impl tonic::IntoRequest<super::ListQuotasRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListQuotasResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListQuotasResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/tenurepb.Admin/ListQuotas",
-            );
+            let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/ListQuotas");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("tenurepb.Admin", "ListQuotas"));
             self.inner.unary(req, path, codec).await

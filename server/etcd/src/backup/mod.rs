@@ -1,5 +1,7 @@
-//! Backup and restore, in the format of etcd's database.
+//! Backup and restore, in the format of etcd's database, and the export for ZooKeeper.
 
+pub(crate) mod chunks;
 pub(crate) mod restore;
 pub(crate) mod save;
 pub(crate) mod usage;
+pub(crate) mod zookeeper_snapshot;

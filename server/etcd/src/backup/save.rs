@@ -16,73 +16,28 @@ use tenure_api::pb::etcdserverpb::SnapshotResponse;
 use tenure_api::znodes::ZNODES_BUCKET;
 use tenure_bolt::{Bucket, File, Pairs};
 use tenure_kv::UnreadableValue;
-use tenure_service::admission::blocking_pool::{BlockingPool, spawn_low_priority};
-use tenure_service::admission::memory_budget::Reservation;
-use tenure_service::admission::stall_timeout::{MAX_STALL, StallTimeout};
-use tenure_service::{Error, Limit};
+use tenure_service::Error;
+use tenure_service::admission::blocking_pool::BlockingPool;
 use tenure_store::{Event, EventKind, Revision, Snapshot, Value};
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout_at};
-use tonic::Status;
-use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
-use crate::convert::{ReadValue, key_value, permission, to_status};
+use super::chunks::{self, CHUNK_BYTES, Chunks};
+use crate::convert::{ReadValue, key_value, permission};
 use crate::version::STORAGE_VERSION;
-
-/// The size of the chunks in which the file is sent. Each has some overhead, and ends with a short
-/// frame of HTTP/2. So they are larger than etcd's 32 KiB, but far below gRPC's limit of 4 MiB.
-const CHUNK_BYTES: usize = 128 << 10;
-/// The capacity of the queue to the connection. Chunks are produced two at a time, and these should
-/// share one wake-up.
-const QUEUED_CHUNKS: usize = 5;
 
 /// The name of the bucket that holds the quotas and write rates, keyed by consecutive numbers.
 pub(crate) const QUOTAS_BUCKET: &str = "tenureQuotas";
 
 /// The response stream of the Snapshot call: the file in chunks.
-pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
+pub(crate) type SnapshotStream = Chunks<SnapshotResponse>;
 
 /// Starts a thread that sends `state` as a snapshot file, and returns the response stream.
-///
-/// Until it is sent, `state` retains everything that has been overwritten or deleted since. The
-/// transfer is therefore aborted if the client falls below a minimum rate.
 pub(crate) fn stream(
     pool: &BlockingPool,
     state: Snapshot,
     raft_term: u64,
     read: ReadValue,
 ) -> Result<SnapshotStream, Error> {
-    let permit = pool.backup_permit()?;
-    let (chunks, stream) = mpsc::channel(QUEUED_CHUNKS);
-    let final_status = chunks.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
-    let runtime = Handle::current();
-    let client = Reservation::for_current_client();
-    let started = spawn_low_priority("snapshot", move || {
-        let mut timeout = StallTimeout::new(Instant::now(), MAX_STALL).with_min_rate();
-        let send = |chunk: SnapshotResponse| {
-            let bytes = chunk.blob.len();
-            let deadline = timeout.deadline();
-            // A timer can only be created within the runtime.
-            let sent =
-                runtime.block_on(async { timeout_at(deadline, chunks.send(Ok(chunk))).await });
-            let Ok(sent) = sent else {
-                client.iter().for_each(Reservation::on_stall);
-                tracing::warn!("aborted a snapshot: the client reads too slowly");
-                return Err(Error::Stalled);
-            };
-            timeout.on_progress(Instant::now(), bytes);
-            sent.map_err(|_| Error::Canceled)
-        };
-        if let Err(error) = write(&state, raft_term, read, send) {
-            // End the stream with an error, so that the client does not mistake a partial file for
-            // a complete one.
-            final_status.send(Err(to_status(error)));
-        }
-        drop(permit);
-    });
-    started.map_err(|_| Error::Overloaded(Limit::Backups))?;
-    Ok(ReceiverStream::new(stream))
+    chunks::stream(pool, move |send| write(&state, raft_term, read, send))
 }
 
 /// Passes the snapshot file to `send` in chunks, followed by its SHA-256 checksum.

@@ -135,7 +135,8 @@ impl AllowedOrigin {
                 (header::ACCESS_CONTROL_ALLOW_METHODS, "POST, GET, OPTIONS, PUT, DELETE"),
                 (
                     header::ACCESS_CONTROL_ALLOW_HEADERS,
-                    "accept, content-type, authorization, idempotency-key",
+                    "accept, content-type, authorization, idempotency-key, tenure-session, \
+                     tenure-serial, tenure-window",
                 ),
                 (header::ACCESS_CONTROL_EXPOSE_HEADERS, "tenure-execution, tenure-revision"),
             ] {

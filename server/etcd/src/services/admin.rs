@@ -6,17 +6,18 @@ use bytes::Bytes;
 use tenure_api::pb::tenurepb as pb;
 use tenure_api::pb::tenurepb::quota::Kind;
 use tenure_kv::{Owner, ReadPoint};
-use tenure_service::activity::{Address, Load, LoadRow, Origin};
+use tenure_service::activity::{Address, Load, LoadRow, Origin, note};
 use tenure_service::{Error, Executed, HeldKey, Service, SpaceReport};
-use tenure_store::znodes::Limit;
+use tenure_store::znodes::{Limit, Migration};
 use tenure_store::{
     Access, Caller, QuotaCommand, QuotaLimits, QuotaRejection, Rejection, Snapshot,
 };
 use tenure_usage::{Entry, Query, Size, escape};
 use tonic::{Request, Response, Status};
 
+use crate::backup::chunks::{self, Chunks, Sink};
 use crate::backup::restore::RestoreError;
-use crate::backup::usage;
+use crate::backup::{usage, zookeeper_snapshot};
 use crate::convert::to_status;
 use crate::handle::Handle;
 use crate::services::lists;
@@ -101,6 +102,32 @@ impl AdminService {
         Ok(Response::new(pb::EndSessionResponse {
             header: Some(self.handle.header(ended.revision)),
         }))
+    }
+
+    pub(crate) async fn export_znodes(
+        &self,
+        request: Request<pb::ExportZnodesRequest>,
+    ) -> Result<Response<Chunks<pb::ExportZnodesResponse>>, Status> {
+        let service = self.service_for(&request)?;
+        let pb::ExportZnodesRequest { hand_back, expire_sessions } = request.into_inner();
+        let mut tree = service.all_znodes().await.map_err(to_status)?;
+        if tree.migration() != Migration::HandedBack {
+            if !tree.is_populated() {
+                return Err(Status::failed_precondition("tenure: there are no znodes to export"));
+            }
+            if !expire_sessions && !tree.has_zookeepers_passwords() {
+                return Err(Status::failed_precondition(
+                    "tenure: sessions have random passwords, which ZooKeeper does not accept \
+                     (accept their expiry with --expire-sessions)",
+                ));
+            }
+            if hand_back {
+                note(|record| record.detail = "handed back to ZooKeeper".into());
+                tree = service.hand_znodes_back().await.map_err(to_status)?;
+            }
+        }
+        let write = move |send: Sink<'_, _>| zookeeper_snapshot::write(&tree, send);
+        Ok(Response::new(chunks::stream(service.pool(), write).map_err(to_status)?))
     }
 
     pub(crate) async fn set_quota(

@@ -3,6 +3,7 @@
 //! While authentication is disabled, every caller counts as root. That must not extend to znodes,
 //! whose ACLs apply regardless.
 
+use tenure_store::znodes::{Migration, Tree, TreeCommand};
 use tenure_store::{Access, Caller, ROOT, Snapshot};
 
 use crate::error::Error;
@@ -25,6 +26,30 @@ impl Service {
         let is_root = state.users().is_enabled()
             || matches!(self.caller(), Some(Caller::User { name, .. }) if name == ROOT);
         if is_protected && !is_root { Err(Error::ProtectedZnodes) } else { Ok(()) }
+    }
+
+    /// Returns the current tree, whatever its ACLs.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::read`] and [`Self::permit_znodes`].
+    pub async fn all_znodes(&self) -> Result<Tree, Error> {
+        let state = self.read().await?.state;
+        self.permit_znodes(&state)?;
+        Ok(state.tree().clone())
+    }
+
+    /// Freezes the tree for good, so that ZooKeeper can take it over, and returns it.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::all_znodes`] and [`Self::execute`]. The tree may then be frozen.
+    pub async fn hand_znodes_back(&self) -> Result<Tree, Error> {
+        self.all_znodes().await?;
+        self.execute(TreeCommand::HandBack, 0).await?;
+        let tree = self.all_znodes().await?;
+        let is_frozen = tree.migration() == Migration::HandedBack;
+        is_frozen.then_some(tree).ok_or_else(|| Error::Internal("an import has begun".to_owned()))
     }
 
     /// Checks a change by which the caller could become root or a member, and so get all znodes.

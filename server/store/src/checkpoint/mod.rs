@@ -32,7 +32,7 @@ pub use writer::Writer;
 #[cfg(test)]
 mod tests {
     use super::CheckpointError;
-    use super::part::{FORMAT_VERSION, Progress};
+    use super::part::{LEVEL_3_VERSION, Progress};
     use crate::tables::Tables;
     use crate::wire::{self, DecodeError};
 
@@ -49,6 +49,6 @@ mod tests {
             };
             [number].into_iter().chain((0..=u8::MAX).filter(is_known)).collect::<Vec<u8>>()
         });
-        tenure_format_samples::assert_unchanged("store-checkpoint-items", FORMAT_VERSION, kinds);
+        tenure_format_samples::assert_unchanged("store-checkpoint-items", LEVEL_3_VERSION, kinds);
     }
 }

@@ -14,8 +14,8 @@ pub(super) const MAGIC: &[u8; 8] = b"TENURECP";
 
 /// The version of the checkpoint format for a state that needs no feature level above 2.
 pub(super) const FORMAT_VERSION: u8 = 8;
-/// The version that adds the items of converted sessions.
-pub(super) const CONVERTED_SESSIONS_VERSION: u8 = 9;
+/// The version that adds the items of converted sessions, and the stage of a move from ZooKeeper.
+pub(super) const LEVEL_3_VERSION: u8 = 9;
 
 /// The largest revision, version or index that a checkpoint may contain. It is low enough that
 /// incrementing such a number cannot overflow.
@@ -40,7 +40,7 @@ impl Header {
         };
         let mut reader = Reader::copying(rest);
         match reader.byte("format version")? {
-            FORMAT_VERSION | CONVERTED_SESSIONS_VERSION => {}
+            FORMAT_VERSION | LEVEL_3_VERSION => {}
             other => return Err(CheckpointError::UnknownVersion(other)),
         }
         let since = reader.signed()?;

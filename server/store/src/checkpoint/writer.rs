@@ -3,8 +3,9 @@
 use bytes::Bytes;
 
 use super::block::{self, Kind, MAX_PAYLOAD_BYTES};
-use super::part::{CONVERTED_SESSIONS_VERSION, FORMAT_VERSION, Footer, ItemCounts, MAGIC};
+use super::part::{FORMAT_VERSION, Footer, ItemCounts, LEVEL_3_VERSION, MAGIC};
 use crate::table::Items;
+use crate::tables::znodes::Migration;
 use crate::wire::{put_signed, put_varint};
 use crate::{Cursor, Snapshot};
 
@@ -85,8 +86,10 @@ impl Writer {
     fn header(&mut self) -> Bytes {
         let mut payload = Vec::new();
         payload.extend_from_slice(MAGIC);
-        let is_converted = self.snapshot.state().tables.sessions.has_converted();
-        payload.push(if is_converted { CONVERTED_SESSIONS_VERSION } else { FORMAT_VERSION });
+        let tables = &self.snapshot.state().tables;
+        let is_level_3 =
+            tables.sessions.has_converted() || tables.tree.migration() != Migration::NotBegun;
+        payload.push(if is_level_3 { LEVEL_3_VERSION } else { FORMAT_VERSION });
         put_signed(self.since.revision, &mut payload);
         put_varint(self.snapshot.applied_index(), &mut payload);
         put_signed(self.snapshot.revision(), &mut payload);

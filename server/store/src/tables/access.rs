@@ -226,7 +226,7 @@ fn needs_no_permission(command: &Command) -> bool {
             | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
     );
     is_of_members
-        || matches!(command, Command::Znodes(it) if !matches!(it, TreeCommand::EndSession(_)))
+        || matches!(command, Command::Znodes(it) if !matches!(it, TreeCommand::EndSession(_) | TreeCommand::HandBack))
 }
 
 /// A checker of requests against the permissions of one user.

@@ -6,17 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use flate2::Crc;
 use tenure_store::znodes::{
-    Acl, AclEntry, Kind, MAX_TTL_MS, Meta, Quota, Record, Usage, is_valid_path, parent_path,
+    Acl, AclEntry, Kind, Meta, Quota, Record, Usage, is_valid_path, parent_path,
 };
 
 use super::acls;
 use crate::wire::jute::RawAclEntry;
-
-/// The value of ZooKeeper's `ephemeralOwner` field that marks a container znode.
-const CONTAINER_OWNER: i64 = i64::MIN;
-/// The top byte of ZooKeeper's `ephemeralOwner` field that marks a TTL znode. The low bits hold the
-/// TTL.
-const TTL_OWNER: i64 = -1 << 56;
 
 /// The znodes and sessions of a ZooKeeper server, as read from its snapshot and transaction log.
 #[derive(Default)]
@@ -26,8 +20,15 @@ pub struct Database {
     /// Whether the files contain a digest of the final tree, and that digest matches. ZooKeeper
     /// writes digests since 3.6.
     pub is_verified: bool,
-    /// Warnings for the operator about the files or their content.
+    /// Warnings for the operator about the content of the tree.
     pub warnings: Vec<String>,
+    /// The signs that znodes may be missing. Each is an error, unless the tree is proved right.
+    pub(super) doubts: Vec<String>,
+    /// Whether a digest has matched before, which shows that the JVM's charset is a known one.
+    pub(super) has_matched: bool,
+    /// The session by whose transaction the files are recognized as those of a running ensemble,
+    /// and whether the log has had one.
+    pub(super) witness: (i64, bool),
     /// The zxid at which the server's last epoch begins. Clients may have seen it even if the epoch
     /// has no transaction.
     pub(super) seen_zxid: i64,
@@ -45,24 +46,6 @@ pub struct Database {
     /// The highest zxid whose changes the snapshot may contain. ZooKeeper's snapshots are fuzzy:
     /// the tree keeps changing while they are written.
     pub(super) snapshot_end: i64,
-}
-
-pub(super) fn kind_of(owner: i64) -> Kind {
-    match owner {
-        0 => Kind::Persistent,
-        CONTAINER_OWNER => Kind::Container,
-        _ if owner & !MAX_TTL_MS == TTL_OWNER => Kind::Ttl(owner & MAX_TTL_MS),
-        session => Kind::Ephemeral(session),
-    }
-}
-
-fn owner_of(kind: Kind) -> i64 {
-    match kind {
-        Kind::Persistent => 0,
-        Kind::Ephemeral(session) => session,
-        Kind::Container => CONTAINER_OWNER,
-        Kind::Ttl(ttl_ms) => TTL_OWNER | ttl_ms,
-    }
 }
 
 pub(super) fn acl_of(entries: &[RawAclEntry]) -> Acl {
@@ -134,7 +117,7 @@ impl Database {
     /// # Errors
     ///
     /// Fails if the log ends before the snapshot does, if a znode has an invalid path or no parent,
-    /// or if the digest differs although all paths are ASCII.
+    /// or if the digest differs although the charset of the paths cannot be the cause.
     pub fn verify(&mut self) -> Result<(), String> {
         if self.last_zxid < self.snapshot_end {
             return Err(format!(
@@ -156,7 +139,7 @@ impl Database {
             }
         }
         self.verify_digest()?;
-        self.warnings.extend(acls::warnings(self.nodes.values()));
+        self.warnings = acls::warnings(self.nodes.values()).into_iter().collect();
         self.warn_of_quotas();
         Ok(())
     }
@@ -179,6 +162,7 @@ impl Database {
     /// Compares the tree with ZooKeeper's digest. The digest covers the paths in the default
     /// charset of the JVM, which the files do not record, so the common charsets are tried.
     fn verify_digest(&mut self) -> Result<(), String> {
+        self.is_verified = false;
         let Some(expected) = self.digest else { return Ok(()) };
         let counted =
             || self.nodes.values().filter(|record| !record.path.starts_with(b"/zookeeper/"));
@@ -188,20 +172,38 @@ impl Database {
             .into_iter()
             .any(|it| digest(it) == expected);
         if self.is_verified {
+            self.has_matched = true;
             return Ok(());
         }
-        let mismatch = format!(
-            "the tree has the digest {}, but ZooKeeper recorded {expected}",
-            digest(Charset::Utf8)
-        );
-        if counted().all(|record| record.path.is_ascii()) {
-            return Err(format!("{mismatch}: try another server's files"));
+        if self.has_matched || counted().all(|record| record.path.is_ascii()) {
+            return Err(format!(
+                "the tree has the digest {}, but ZooKeeper recorded {expected}: try another \
+                 server's files",
+                digest(Charset::Utf8)
+            ));
         }
-        self.warnings.push(format!(
-            "{mismatch}. Some paths are not ASCII, so that is expected if its JVM had another \
-             charset than UTF-8, ASCII or ISO-8859-1; otherwise try another server's files"
-        ));
+        // The JVM may have had yet another charset. The tree then needs another proof.
         Ok(())
+    }
+
+    /// Fails unless the tree is proved right, or there is no sign of a loss and the operator
+    /// accepts that. `remedy` says what else the operator can do.
+    pub(super) fn require_proof(
+        &mut self,
+        is_proved: bool,
+        skips_verification: bool,
+        remedy: &str,
+    ) -> Result<(), String> {
+        let doubts = std::mem::take(&mut self.doubts);
+        match doubts.first() {
+            _ if is_proved => Ok(()),
+            Some(doubt) => Err(format!("{doubt}, and nothing proves the tree complete. {remedy}")),
+            None if skips_verification => Ok(()),
+            None => Err(format!(
+                "the tree cannot be verified: no digest of ZooKeeper confirms it. {remedy}, or \
+                 accept an unverified tree with --skip-verification"
+            )),
+        }
     }
 }
 
@@ -239,6 +241,6 @@ fn checksum(Record { path, data, meta, .. }: &Record, charset: Charset) -> i64 {
     crc.update(data.as_deref().unwrap_or_default());
     crc.update([czxid, mzxid, pzxid, ctime, mtime].map(i64::to_be_bytes).as_flattened());
     crc.update([version, created_children, aversion].map(i32::to_be_bytes).as_flattened());
-    crc.update(&owner_of(kind).to_be_bytes());
+    crc.update(&kind.owner().to_be_bytes());
     crc.sum().into()
 }

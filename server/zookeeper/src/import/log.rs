@@ -17,6 +17,9 @@ const HEADER_BYTES: usize = 16;
 /// The position of the zxid in a record.
 const ZXID_OFFSET: usize = 12;
 
+/// A function that sees a database before the transaction with this zxid, and can end a replay.
+pub(super) type Observer<'a> = &'a mut dyn FnMut(&Database, i64) -> Result<(), String>;
+
 /// The header of a transaction, which applies to all its operations.
 #[derive(Clone, Copy)]
 struct Header {
@@ -28,11 +31,13 @@ struct Header {
 /// Returns the zxid of the last transaction in a log file, or 0 if it has none.
 pub(super) fn last_zxid_in(bytes: Bytes) -> Result<i64, String> {
     let mut last_zxid = 0;
-    for_each_record(bytes, &mut last_zxid, |record| {
-        let zxid = record.get(ZXID_OFFSET..).and_then(<[u8]>::first_chunk);
-        zxid.map(|bytes| i64::from_be_bytes(*bytes)).ok_or_else(|| "a record is malformed".into())
-    })?;
+    for_each_record(bytes, &mut last_zxid, zxid_of)?;
     Ok(last_zxid)
+}
+
+fn zxid_of(record: &[u8]) -> Result<i64, String> {
+    let zxid = record.get(ZXID_OFFSET..).and_then(<[u8]>::first_chunk);
+    zxid.map(|bytes| i64::from_be_bytes(*bytes)).ok_or_else(|| "a record is malformed".into())
 }
 
 /// Calls `visit` with each record of a log file, and stores the zxid that it returns in
@@ -64,7 +69,9 @@ fn for_each_record(
             // ZooKeeper pads its files with zeros.
             _ if is_end(&rest) => return Ok(!rest.is_empty()),
             (None, _) if rest.len() < 12 => return Ok(false),
-            (_, None | Some(false)) if is_end(&reader.0) => return Ok(false),
+            // A crash has torn the last record, which nobody has acknowledged.
+            (_, Some(false)) if is_end(&reader.0) => return Ok(true),
+            (_, None) if is_end(&reader.0) => return Ok(false),
             _ => return Err(format!("the record after zxid {last_zxid:#x} is damaged")),
         }
     }
@@ -74,16 +81,26 @@ impl Database {
     /// Applies the transactions in a log file that come after `last_zxid`, and returns whether the
     /// file is complete.
     ///
-    /// The result is `false` if the file ends within a record, as after a crash, or if it lacks the
-    /// padding of zeros, as after a partial copy or with large records.
+    /// The result is `false` if the file lacks the padding of zeros, as after a partial copy, or
+    /// with large records.
     ///
     /// # Errors
     ///
     /// Fails if the file is not a transaction log, if a record is damaged or of an unknown type, or
     /// if transactions are missing.
     pub fn replay(&mut self, bytes: Bytes) -> Result<bool, String> {
+        self.replay_with(bytes, &mut |_, _| Ok(()))
+    }
+
+    /// Replays a file like [`Self::replay`], and calls `before` with the zxid of each record.
+    pub(super) fn replay_with(
+        &mut self,
+        bytes: Bytes,
+        before: Observer<'_>,
+    ) -> Result<bool, String> {
         let mut last_zxid = self.last_zxid;
         for_each_record(bytes, &mut last_zxid, |record| {
+            before(self, zxid_of(record)?)?;
             // The record is copied, so that a znode does not keep the whole file in memory.
             self.apply_record(Reader(Bytes::copy_from_slice(record)))?;
             Ok(self.last_zxid)
@@ -107,6 +124,7 @@ impl Database {
                 "the transactions between zxid {last:#x} and {zxid:#x} are missing"
             ));
         }
+        self.witness.1 |= session == self.witness.0;
         // The snapshot already contains its own last transaction, but may lack the digest that
         // follows the body. So that transaction is parsed into a scratch database.
         let target = if zxid == last { &mut Database::default() } else { &mut *self };

@@ -1,51 +1,58 @@
 //! The migration of a running ensemble with its sessions.
 //!
-//! The tree is imported ahead while ZooKeeper serves. Once ZooKeeper has stopped, only the end of
-//! its log is read, and only the znodes that differ are sent. All of it is one import, so a failure
-//! at any point undoes it. ZooKeeper's files are only read.
+//! The tree is proved equal to ZooKeeper's, and is imported ahead, while ZooKeeper serves. Once
+//! ZooKeeper has stopped, only the end of its log is read, and only the znodes that differ are
+//! sent. All of it is one import, which only its last request completes. ZooKeeper's files are only
+//! read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tenure_net::tls::Tls;
 use tenure_store::znodes::{BUILT_IN, ImportStep, Record};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
+use super::outcome::check_ports;
 use super::probes::Probes;
 use super::quorum::{self, Position, ServerFiles};
 use super::upload::{check_session_count, record_bytes, send, send_chunks, send_sessions};
-use super::{Database, ImportError, error_at, list, read, replay_logs, seen_zxid};
+use super::walk::{Observation, Walk, walk};
+use super::{Database, ImportError, Risks, error_at, list, read_unproven, replay_logs, seen_zxid};
 use crate::client::Client;
 use crate::site::Ensemble;
 
-/// The interval at which ZooKeeper's servers are asked for their zxids while they are being
-/// stopped.
-const WATCH_INTERVAL: Duration = Duration::from_millis(200);
-/// The time that a killed server gets to close its ports. The kernel frees its heap first.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time within which a running server's own files must show a new transaction.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A migration in progress. Call its methods in the order in which they are listed.
 pub struct Migration {
     ensemble: Ensemble,
     probes: Probes,
+    risks: Risks,
     servers: Vec<ServerFiles>,
     database: Database,
-    /// The znodes as they were when the files were first read.
+    /// The znodes as they were when they were imported ahead.
     ahead: BTreeMap<Bytes, Record>,
-    /// The highest zxid that a running server has reported as applied.
-    applied_zxid: i64,
+    /// The ends of the servers' histories when their files were last examined.
+    positions: Vec<Position>,
+    /// Whether ZooKeeper's tree was read through its client port, or the reason why not.
+    walked: Result<(), String>,
+    /// The responses of that walk that differ from the tree until more of the log is replayed.
+    observations: VecDeque<Observation>,
 }
 
 /// The differences between the tree that was imported ahead and the final one.
 struct Changes<'a> {
     /// The paths of the removed znodes, children first.
     removed: Vec<&'a Bytes>,
-    /// The new and the changed znodes, parents first, and then the built-in ones.
+    /// The new and the changed znodes, parents first, without the built-in ones.
     updated: Vec<&'a Record>,
 }
 
 /// Whether a znode exists in every tree. Undoing an import does not restore the ACLs of these, so
-/// they are sent last.
+/// they are sent with the hand-over.
 fn is_built_in(record: &Record) -> bool {
     BUILT_IN.contains(&&record.path[..])
 }
@@ -55,23 +62,34 @@ impl Migration {
     ///
     /// # Errors
     ///
-    /// Fails if `servers` are no quorum of `ensemble`, or as [`read`] does.
-    pub fn new(ensemble: Ensemble, servers: Vec<ServerFiles>) -> Result<Migration, ImportError> {
+    /// Fails if `servers` are no quorum of `ensemble`, or if a file is missing or damaged.
+    pub fn new(
+        ensemble: Ensemble,
+        servers: Vec<ServerFiles>,
+        risks: Risks,
+    ) -> Result<Migration, ImportError> {
         quorum::check_quorum(&ensemble, &servers)?;
-        let mut database = read(&servers[0].data_dir, &servers[0].log_dir)?;
+        let positions = servers.iter().map(ServerFiles::position).collect::<Result<_, _>>()?;
+        let files = quorum::newest(&servers)?.0;
+        let (database, _) = read_unproven(&files.data_dir, &files.log_dir)?;
         // What would fail after ZooKeeper has stopped should fail now.
-        quorum::newest(&servers)?;
         quorum::check_voters(&ensemble, &database)?;
         check_session_count(database.session_count())?;
         if database.nodes.values().all(is_built_in) {
             let why = "there are no znodes: start the members without an import URL instead";
-            return Err(error_at(&servers[0].data_dir, &why));
+            return Err(error_at(&files.data_dir, &why));
         }
-        let (probes, unknown) = Probes::resolve(&ensemble);
-        let warning = |name| format!("cannot resolve {name}, nor check that this server stops");
-        database.warnings.extend(unknown.iter().map(warning));
-        let ahead = database.nodes.clone();
-        Ok(Migration { ensemble, probes, servers, database, ahead, applied_zxid: 0 })
+        Ok(Migration {
+            probes: Probes::resolve(&ensemble, &risks.stopped_servers)?,
+            ensemble,
+            risks,
+            servers,
+            database,
+            ahead: BTreeMap::new(),
+            positions,
+            walked: Err("ZooKeeper does not run".to_owned()),
+            observations: VecDeque::new(),
+        })
     }
 
     /// The state of ZooKeeper, as far as its files have been read.
@@ -79,16 +97,89 @@ impl Migration {
         &self.database
     }
 
-    /// Looks at the servers, which should be running. Returns a warning if it will not be possible
-    /// to notice that one has not stopped, or that the files were copied too early.
-    pub async fn check_probes(&self) -> Option<&'static str> {
-        if self.probes.find_running().await.is_none() {
-            Some("no server of zoo.cfg accepts a connection, so none that keeps running is noticed")
-        } else if self.probes.applied_zxid().await.is_none() {
-            Some("no server responds to `srvr` without TLS, so stale copies are not noticed")
-        } else {
-            None
+    /// Checks that the stop of the running ensemble can be observed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a server is silent, or if no quorum accepts connections.
+    pub async fn check_running(&self) -> Result<(), ImportError> {
+        self.probes.check_running().await
+    }
+
+    /// Collects evidence through a session with the running ZooKeeper, and ends that session. It
+    /// has ZooKeeper log a transaction, and walks through the tree unless a digest confirms that.
+    pub async fn examine(&mut self, mut zookeeper: Client) {
+        self.database.witness = (zookeeper.session(), false);
+        // ZooKeeper logs even a rejected write, whereas it does not log a local session.
+        let _ = zookeeper.delete("/", -1).await;
+        self.walked = Err("its digest was to confirm the tree".to_owned());
+        if !self.database.is_verified {
+            self.walked = match walk(&self.database, &mut zookeeper).await {
+                Walk::Complete(observations) => {
+                    self.observations = observations.into();
+                    Ok(())
+                }
+                Walk::Incomplete(why) => Err(why),
+            };
         }
+        zookeeper.close().await;
+    }
+
+    /// Waits until each server's files have grown since [`Self::examine`]. Only then will they be
+    /// current after the stop too.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the files of a server stay as they were.
+    pub async fn await_growth(&mut self) -> Result<(), ImportError> {
+        let deadline = Instant::now() + LOG_TIMEOUT;
+        let observed_zxid = self.observations.back().map_or(0, |it| it.zxid);
+        for (files, before) in self.servers.iter().zip(&mut self.positions) {
+            *before = loop {
+                let position = files.position()?;
+                // The first zxid of an epoch belongs to no transaction.
+                if position.zxid > before.zxid
+                    && (position.zxid >= observed_zxid || observed_zxid as u32 == 0)
+                {
+                    break position;
+                }
+                if Instant::now() >= deadline {
+                    let why = "the files do not follow the running ZooKeeper. If they are a copy, \
+                               pass the command that updates it as --copy-command";
+                    return Err(error_at(&files.log_dir, &why));
+                }
+                sleep(LOG_INTERVAL).await;
+            };
+        }
+        Ok(())
+    }
+
+    /// Reads the rest of the log, and checks that the tree is proved equal to ZooKeeper's. Returns
+    /// a description of the proof.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the tree differs, or if nothing proves it and the operator has not accepted that.
+    pub fn prove(&mut self) -> Result<&'static str, ImportError> {
+        self.catch_up()?;
+        let Database { is_verified, witness: (session, is_witnessed), .. } = self.database;
+        // A digest confirms the files, and the session's transaction that they are this ensemble's.
+        let has_digest = is_verified && (session == 0 || is_witnessed);
+        let remedy = match &self.walked {
+            Err(why) if session != 0 => format!(
+                "ZooKeeper's tree cannot be read either ({why}): pass a super user with --digest"
+            ),
+            _ => "Start ZooKeeper, and pass a --cutover-command".to_owned(),
+        };
+        let is_proved = has_digest || self.walked.is_ok();
+        let proof = self.database.require_proof(is_proved, self.risks.skips_verification, &remedy);
+        proof.map_err(ImportError::Unproven)?;
+        self.ahead = self.database.nodes.clone();
+        Ok(match (has_digest, &self.walked) {
+            (true, _) => "ZooKeeper's digest matches",
+            (false, Ok(())) => "each znode equals the one that ZooKeeper serves",
+            (false, Err(_)) => "not verified",
+        })
     }
 
     /// Begins the import, and sends the znodes.
@@ -101,63 +192,52 @@ impl Migration {
         self.update(client, self.ahead.values().filter(|record| !is_built_in(record))).await
     }
 
-    /// Runs `stop`, which must stop ZooKeeper and bring the files up to date, and returns its
-    /// output. Meanwhile notes how far ZooKeeper gets, to recognize files that were copied earlier.
-    pub async fn stop_zookeeper<T>(&mut self, stop: impl Future<Output = T>) -> T {
-        self.applied_zxid = self.probes.applied_zxid().await.unwrap_or(0);
-        let watch = async {
-            loop {
-                tokio::time::sleep(WATCH_INTERVAL).await;
-                let zxid = self.probes.applied_zxid().await.unwrap_or(0);
-                self.applied_zxid = self.applied_zxid.max(zxid);
-            }
-        };
-        tokio::select! {
-            output = stop => output,
-            never = watch => never,
-        }
-    }
-
     /// Checks that ZooKeeper no longer runs.
     ///
     /// # Errors
     ///
-    /// Fails if one of its servers accepts a connection.
+    /// Fails unless each of its servers refuses a connection.
     pub async fn check_stopped(&self) -> Result<(), ImportError> {
-        let deadline = Instant::now() + EXIT_TIMEOUT;
-        while let Some(address) = self.probes.find_running().await {
-            if Instant::now() >= deadline {
-                return Err(ImportError::Unproven(format!(
-                    "ZooKeeper still listens at {address}: the cutover command must stop all its \
-                     servers"
-                )));
-            }
-            tokio::time::sleep(EXIT_TIMEOUT / 100).await;
-        }
-        Ok(())
+        self.probes.check_stopped().await
     }
 
-    /// Reads the rest of the newest history among the servers' files.
+    /// Continues the tree with the newest history among the servers' files.
     ///
     /// # Errors
     ///
-    /// Fails if the files do not prove that this history has every committed transaction, or as
-    /// [`read`] does.
+    /// Fails unless that history continues the tree without a gap, up to its end.
     pub fn catch_up(&mut self) -> Result<(), ImportError> {
         quorum::check_quorum(&self.ensemble, &self.servers)?;
+        for (files, before) in self.servers.iter().zip(&self.positions) {
+            if files.position()? < *before {
+                return Err(error_at(&files.log_dir, &"the files are older than they were before"));
+            }
+        }
         let (files, position) = quorum::newest(&self.servers)?;
-        if position.zxid < self.applied_zxid {
-            return Err(ImportError::Unproven(format!(
-                "the files end at zxid {:#x}, but ZooKeeper has reached {:#x}: the cutover command \
-                 must copy them after it has stopped the servers",
-                position.zxid, self.applied_zxid
-            )));
+        let Migration { database, observations, .. } = self;
+        let mut check_before = |database: &Database, zxid| {
+            while let Some(observation) = observations.pop_front_if(|it| it.zxid < zxid) {
+                observation.check(database)?;
+            }
+            Ok(())
+        };
+        let start = database.last_zxid;
+        replay_logs(database, &list(&files.log_dir, "log.")?, &mut check_before)?;
+        check_before(database, i64::MAX).map_err(|why| error_at(&files.data_dir, &why))?;
+        // A snapshot after an election is named after a zxid that no transaction has.
+        // The log of a running server may have grown since its end was found.
+        if !(start..=database.last_zxid).contains(&position.zxid) && position.zxid as u32 != 0 {
+            let why = format!("the log does not lead from zxid {start:#x} to {:#x}", position.zxid);
+            return Err(error_at(&files.log_dir, &why));
         }
-        if !continue_replay(&mut self.database, files, position) {
-            self.database = read(&files.data_dir, &files.log_dir)?;
-        }
-        if self.database.last_zxid < position.zxid {
-            return Err(error_at(&files.data_dir, &"the newest snapshot or log is unusable"));
+        database.verify().map_err(|why| error_at(&files.data_dir, &why))?;
+        if start >> 32 != position.zxid >> 32 {
+            // Zxids show neither a gap at the end of an epoch, nor a discarded transaction.
+            let (fresh, _) = read_unproven(&files.data_dir, &files.log_dir)?;
+            if !has_same_state(database, &fresh) {
+                let why = "an election has changed the history that was read: try again";
+                return Err(error_at(&files.log_dir, &why));
+            }
         }
         let epochs = self.servers.iter().map(|files| seen_zxid(&files.data_dir));
         self.database.seen_zxid = epochs.max().unwrap_or(0);
@@ -167,29 +247,35 @@ impl Migration {
     /// Returns the number of znodes that have changed since the files were first read.
     pub fn change_count(&self) -> usize {
         let Changes { removed, updated } = self.changes();
-        removed.len() + updated.iter().filter(|record| !is_built_in(record)).count()
+        removed.len() + updated.len()
     }
 
-    /// Sends the changed znodes and the sessions, and completes the import.
+    /// Sends the changed znodes and the sessions, and checks that the member can bind its ports.
     ///
     /// # Errors
     ///
-    /// Fails as [`load`](super::load) does.
-    pub async fn hand_over(&self, client: &mut Client) -> Result<(), ImportError> {
+    /// Fails if it cannot, or as [`load`](super::load) does. The import then never completes.
+    pub async fn import_rest(&self, client: &mut Client, tls: &Tls) -> Result<(), ImportError> {
         let Changes { removed, updated } = self.changes();
         let timeouts_ms = self.database.timeouts_ms.iter();
         let sessions: Vec<_> = timeouts_ms.map(|(&id, &timeout_ms)| (id, timeout_ms)).collect();
         check_session_count(sessions.len())?;
+        check_ports(client.address(), tls).await.map_err(ImportError::Cluster)?;
         send_sessions(client, &sessions).await?;
         send_chunks(client, removed, |path| 8 + path.len(), ImportStep::Remove).await?;
-        self.update(client, updated).await?;
-        let last = ImportStep::HandOver { timeout_ms: self.database.max_timeout_ms };
-        send(client, &last).await.map_err(|error| {
-            ImportError::Cluster(format!(
-                "{error}. The import may have completed: start ZooKeeper again only if no member \
-                 has opened its ZooKeeper port after a minute"
-            ))
-        })
+        self.update(client, updated).await
+    }
+
+    /// Completes the import.
+    ///
+    /// # Errors
+    ///
+    /// After any error, the outcome is unknown until [`settle`](super::settle) has returned it.
+    pub async fn hand_over(&self, client: &mut Client) -> Result<(), ImportError> {
+        let Database { nodes, max_timeout_ms: timeout_ms, .. } = &self.database;
+        let built_in = BUILT_IN.iter().filter_map(|path| nodes.get(*path).cloned()).collect();
+        let last_zxid = self.database.highest_zxid();
+        send(client, &ImportStep::HandOver { timeout_ms: *timeout_ms, last_zxid, built_in }).await
     }
 
     async fn update(
@@ -218,20 +304,15 @@ impl Migration {
         // A path sorts before all paths that begin with it.
         let mut removed: Vec<_> = removed.map(|record| &record.path).collect();
         removed.reverse();
-        updated.extend(BUILT_IN.iter().filter_map(|path| self.database.nodes.get(*path)));
         Changes { removed, updated }
     }
 }
 
-/// Applies the transactions of `files` that `database` lacks, and returns whether that has led to a
-/// verified state at `position`. Otherwise `database` is unusable.
-fn continue_replay(database: &mut Database, files: &ServerFiles, position: Position) -> bool {
-    // An epoch has one history without gaps. A later leader may have discarded some of it.
-    if database.last_zxid >> 32 != position.zxid >> 32 || database.last_zxid > position.zxid {
-        return false;
+/// Whether two databases have the same sessions and znodes. ZooKeeper changes its own znodes
+/// without transactions.
+fn has_same_state(first: &Database, second: &Database) -> bool {
+    fn znodes(database: &Database) -> impl Iterator<Item = &Record> {
+        database.nodes.values().filter(|record| !record.path.starts_with(b"/zookeeper/"))
     }
-    database.warnings.clear();
-    list(&files.log_dir, "log.").and_then(|logs| replay_logs(database, &logs)).is_ok()
-        && database.last_zxid >= position.zxid
-        && database.verify().is_ok()
+    first.timeouts_ms == second.timeouts_ms && znodes(first).eq(znodes(second))
 }

@@ -8,10 +8,12 @@ mod acls;
 mod database;
 mod log;
 mod migration;
+mod outcome;
 mod probes;
 mod quorum;
 mod snapshot;
 mod upload;
+mod walk;
 
 use std::fs;
 use std::io::{self, Read};
@@ -20,7 +22,9 @@ use std::path::{Path, PathBuf};
 use tenure_store::znodes::Record;
 
 pub use self::database::Database;
+use self::log::Observer;
 pub use self::migration::Migration;
+pub use self::outcome::{Outcome, check_members, settle};
 pub use self::quorum::ServerFiles;
 pub use self::upload::load;
 
@@ -43,6 +47,17 @@ pub enum ImportError {
     /// The files do not prove that they have every committed transaction.
     #[error("{0}")]
     Unproven(String),
+}
+
+/// The risks that the operator accepts, each with a flag of its own.
+#[derive(Clone, Default, Debug)]
+pub struct Risks {
+    /// Whether a tree is imported that neither a digest nor a running ZooKeeper confirms.
+    pub skips_verification: bool,
+    /// Whether the last writes may be lost, because the log is missing or may be cut short.
+    pub skips_missing_log: bool,
+    /// The ids of the servers that count as stopped without a probe.
+    pub stopped_servers: Vec<u64>,
 }
 
 fn error_at(path: &Path, why: &dyn ToString) -> ImportError {
@@ -107,9 +122,26 @@ fn read_snapshot(path: &Path, zxid: i64) -> Result<Database, String> {
 ///
 /// # Errors
 ///
-/// Returns [`ImportError::File`] if a needed file is missing, unreadable or damaged, or if the
-/// resulting tree fails [`Database::verify`].
-pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
+/// Fails if a needed file is missing, unreadable or damaged, or if the files do not prove the
+/// resulting tree, unless `risks` accept that.
+pub fn read(data_dir: &Path, log_dir: &Path, risks: &Risks) -> Result<Database, ImportError> {
+    let (mut database, log_doubt) = read_unproven(data_dir, log_dir)?;
+    if let Some(doubt) = log_doubt.filter(|_| !risks.skips_missing_log) {
+        return Err(ImportError::Unproven(format!(
+            "{doubt}, or accept the loss with --skip-missing-log"
+        )));
+    }
+    let remedy = "Use `tenure zk migrate` while ZooKeeper runs";
+    let proved = database.require_proof(database.is_verified, risks.skips_verification, remedy);
+    proved.map(|()| database).map_err(|why| error_at(data_dir, &why))
+}
+
+/// Reads the files like [`read`], but needs no proof. Also returns the reason why the last writes
+/// may be missing, if there is one.
+fn read_unproven(
+    data_dir: &Path,
+    log_dir: &Path,
+) -> Result<(Database, Option<String>), ImportError> {
     let mut found = None;
     let mut skipped = Vec::new();
     for (zxid, path) in list(data_dir, "snapshot.")?.into_iter().rev() {
@@ -125,15 +157,15 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
     // ZooKeeper 3.4 takes no snapshot at its first start, so a log that begins with the first
     // transaction of an epoch is accepted alone. The log of an ensemble begins in the epoch of its
     // first write.
-    if let Some(&(first, _)) = logs.first().filter(|(zxid, _)| found.is_none() && *zxid as u32 == 1)
+    let has_no_snapshot = found.is_none() && skipped.is_empty();
+    if let Some(&(first, _)) = logs.first().filter(|(zxid, _)| has_no_snapshot && *zxid as u32 == 1)
     {
         let database = found.insert(Database::default());
         if first >> 32 > 1 {
-            database.warnings.push(format!(
-                "there is no snapshot, and the log begins in epoch {}: if an earlier epoch had \
-                 writes, znodes are missing",
-                first >> 32
-            ));
+            let epoch = first >> 32;
+            database
+                .doubts
+                .push(format!("there is no snapshot, and the log begins in epoch {epoch}"));
         }
         for path in ["/", "/zookeeper", "/zookeeper/quota"] {
             database.insert(Record {
@@ -148,42 +180,45 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
             || error_at(data_dir, &"there is no snapshot.ZXID: is this ZooKeeper's dataDir?");
         return Err(skipped.into_iter().next().map_or_else(none, |(_, error)| error));
     };
-    if logs.is_empty() {
+    let log_doubt = if logs.is_empty() {
+        database.end_with_snapshot();
         let why = "there is no log.ZXID, so writes after the snapshot are missing: if ZooKeeper \
             has a dataLogDir, pass it as --log-dir";
-        database.warnings.push(error_at(log_dir, &why).to_string());
-        database.end_with_snapshot();
-    }
-    replay_logs(&mut database, &logs)?;
+        Some(error_at(log_dir, &why).to_string())
+    } else {
+        let why = "the file may be cut short: copy it again";
+        replay_logs(&mut database, &logs, &mut |_, _| Ok(()))?
+            .map(|it| error_at(it, &why).to_string())
+    };
+    // A snapshot that a running server is writing is unreadable too.
     for (zxid, error) in skipped {
         if zxid > database.last_zxid {
             return Err(error);
         }
-        database.warnings.push(format!("{error}; used an older snapshot and the log"));
+        database.doubts.push(error.to_string());
     }
     database.seen_zxid = seen_zxid(data_dir);
     database.verify().map_err(|why| error_at(data_dir, &why))?;
-    Ok(database)
+    Ok((database, log_doubt))
 }
 
 /// Applies the transactions after the database's last one, from `logs` in the order of [`list`].
-fn replay_logs(database: &mut Database, logs: &[(i64, PathBuf)]) -> Result<(), ImportError> {
+/// Returns the last file if it may be cut short. In an earlier file that would show as a gap, or in
+/// the digest.
+fn replay_logs<'a>(
+    database: &mut Database,
+    logs: &'a [(i64, PathBuf)],
+    observer: Observer<'_>,
+) -> Result<Option<&'a Path>, ImportError> {
     // The last file that begins before the snapshot may contain transactions after the snapshot.
-    for (_, path) in
-        &logs[logs.iter().rposition(|(zxid, _)| *zxid <= database.last_zxid).unwrap_or(0)..]
-    {
+    let first = logs.iter().rposition(|(zxid, _)| *zxid <= database.last_zxid).unwrap_or(0);
+    let mut cut_short = None;
+    for (_, path) in &logs[first..] {
         let bytes = fs::read(path).map_err(|error| error_at(path, &error))?;
-        let is_complete = database.replay(bytes.into()).map_err(|why| error_at(path, &why))?;
-        // Only the last file needs a warning: a loss in an earlier file shows as a gap or in the
-        // digest.
-        if !is_complete && logs.last().is_some_and(|(_, last)| last == path) {
-            database.warnings.push(format!(
-                "{}: the file may be incomplete; compare the last zxid with that of the server",
-                path.display()
-            ));
-        }
+        let replayed = database.replay_with(bytes.into(), observer);
+        cut_short = (!replayed.map_err(|why| error_at(path, &why))?).then_some(path.as_path());
     }
-    Ok(())
+    Ok(cut_short)
 }
 
 /// Returns the epoch in a file such as `currentEpoch`, or 0 if there is no such file.

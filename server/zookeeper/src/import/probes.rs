@@ -1,77 +1,192 @@
-//! Observes ZooKeeper's servers over the network, to catch a cutover command that has not stopped
-//! them all, or has copied their files too early.
+//! Establishes over the network that ZooKeeper's servers run, and later that all have stopped.
+//!
+//! Only a refused connection shows that a server has stopped. One that is silent may still grant
+//! locks behind a firewall.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
+use super::ImportError;
 use crate::site::Ensemble;
 
-/// The time after which a server that does not respond counts as stopped.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The maximum size of a response to `srvr`.
-const MAX_STATUS_BYTES: u64 = 4 << 10;
+/// The time after which a server counts as silent.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a killed server gets to close its ports. The kernel frees its heap first.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The addresses of ZooKeeper's servers. They are resolved once, since the cutover may move names.
+/// The result of a connection to a server. Of several addresses, the greatest result counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Answer {
+    /// There is no route to the address, as for IPv6 on a host without it.
+    Unreachable,
+    Refused,
+    Silent,
+    Accepted,
+}
+
+/// The ports that ZooKeeper's servers have open while they run. The addresses are resolved once,
+/// since the cutover may move names.
 pub(super) struct Probes {
-    /// The ports that a server has open for as long as it runs.
-    liveness: Vec<SocketAddr>,
-    /// The unencrypted client ports.
-    status: Vec<SocketAddr>,
+    /// The name and the addresses of each server that is not assumed to be stopped, by its id.
+    servers: BTreeMap<u64, (String, Vec<SocketAddr>)>,
+    voters: BTreeSet<u64>,
+    /// The number of those servers' votes without which the others have no quorum.
+    needed_votes: usize,
 }
 
 impl Probes {
-    /// Resolves the addresses of `ensemble`. Returns the names that cannot be resolved too.
-    pub(super) fn resolve(ensemble: &Ensemble) -> (Probes, Vec<String>) {
-        let mut unknown = Vec::new();
-        let mut resolve = |names: Vec<String>| {
-            let mut addresses = Vec::new();
-            for name in names {
-                match name.to_socket_addrs() {
-                    Ok(resolved) => addresses.extend(resolved),
-                    Err(_) => unknown.push(name),
-                }
+    /// Resolves the servers of `ensemble`, except those that the operator knows to be `stopped`.
+    pub(super) fn resolve(ensemble: &Ensemble, stopped: &[u64]) -> Result<Probes, ImportError> {
+        let mut names: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+        let mut voters = ensemble.voters();
+        if ensemble.servers.len() > 1 {
+            for (&id, server) in &ensemble.servers {
+                names.insert(id, Vec::from_iter(server.election_address.clone()));
             }
-            addresses
-        };
-        let servers = ensemble.servers.values();
-        let liveness = if ensemble.servers.len() > 1 {
-            servers.filter_map(|server| server.election_address.clone()).collect()
         } else {
             // A standalone server has no port for elections.
-            [ensemble.client_addresses(), ensemble.secure_client_addresses()].concat()
+            let id = ensemble.servers.keys().next().copied().unwrap_or(0);
+            names.insert(
+                id,
+                [ensemble.client_addresses(), ensemble.secure_client_addresses()].concat(),
+            );
+            voters = [id].into();
+        }
+        if let Some(id) = stopped.iter().find(|id| !names.contains_key(id)) {
+            return Err(ImportError::Unproven(format!("zoo.cfg has no server {id}")));
+        }
+        names.retain(|id, _| !stopped.contains(id));
+        let assumed_votes = voters.iter().filter(|id| stopped.contains(id)).count();
+        let resolve = |(id, names): (u64, Vec<String>)| {
+            let addresses = names.iter().flat_map(|it| it.to_socket_addrs().into_iter().flatten());
+            (id, (names.join(", "), addresses.collect()))
         };
-        (
-            Probes { liveness: resolve(liveness), status: resolve(ensemble.client_addresses()) },
-            unknown,
-        )
+        let needed_votes = ensemble.needed_voters().saturating_sub(assumed_votes);
+        Ok(Probes { servers: names.into_iter().map(resolve).collect(), voters, needed_votes })
     }
 
-    /// Returns the address of a server that accepts connections, if there is one.
-    pub(super) async fn find_running(&self) -> Option<SocketAddr> {
-        let probes = self.liveness.iter().map(async |&address| {
-            timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok().map(|_| address)
+    /// Checks that no server is silent, and that a quorum accepts connections. A firewall that
+    /// refuses them would later make running servers look stopped.
+    pub(super) async fn check_running(&self) -> Result<(), ImportError> {
+        let running = self.running().await?;
+        let votes = running.iter().filter(|id| self.voters.contains(id)).count();
+        if votes >= self.needed_votes {
+            return Ok(());
+        }
+        Err(ImportError::Unproven(format!(
+            "only {votes} of {} voters accept a connection at their addresses in zoo.cfg, so their \
+             stop could not be observed. Start ZooKeeper, and open those ports to this host",
+            self.voters.len()
+        )))
+    }
+
+    /// Checks that every server refuses connections, and waits a moment for that.
+    pub(super) async fn check_stopped(&self) -> Result<(), ImportError> {
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        while let Some(id) = self.running().await?.first() {
+            if Instant::now() >= deadline {
+                return Err(ImportError::Unproven(format!(
+                    "ZooKeeper still listens at {}: the cutover command must stop all its servers",
+                    self.servers[id].0
+                )));
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the servers that accept a connection. Fails unless all others refuse one.
+    async fn running(&self) -> Result<Vec<u64>, ImportError> {
+        let answers = self.servers.values().map(async |(_, addresses)| {
+            join_all(addresses.iter().map(|&address| probe(address))).await.into_iter().max()
         });
-        join_all(probes).await.into_iter().flatten().next()
-    }
-
-    /// Returns the highest zxid that a server reports as applied; `None` if no server reports one.
-    pub(super) async fn applied_zxid(&self) -> Option<i64> {
-        let questions = self.status.iter().map(|&it| timeout(PROBE_TIMEOUT, applied_zxid_at(it)));
-        join_all(questions).await.into_iter().flatten().flatten().max()
+        let mut running = Vec::new();
+        for ((&id, (name, _)), answer) in self.servers.iter().zip(join_all(answers).await) {
+            match answer {
+                Some(Answer::Accepted) => running.push(id),
+                Some(Answer::Refused) => {}
+                Some(Answer::Silent | Answer::Unreachable) | None => {
+                    return Err(ImportError::Unproven(format!(
+                        "server {id} at {name} neither accepts nor refuses a connection, so it may \
+                         be running. Make it reachable, or pass --assume-stopped {id} if it is off \
+                         and stays off"
+                    )));
+                }
+            }
+        }
+        Ok(running)
     }
 }
 
-async fn applied_zxid_at(address: SocketAddr) -> Option<i64> {
-    let mut stream = TcpStream::connect(address).await.ok()?;
-    stream.write_all(b"srvr").await.ok()?;
-    let mut text = String::new();
-    stream.take(MAX_STATUS_BYTES).read_to_string(&mut text).await.ok()?;
-    let digits = text.lines().find_map(|line| line.strip_prefix("Zxid: 0x"))?;
-    // The first zxid of an epoch belongs to no transaction.
-    i64::from_str_radix(digits, 16).ok().map(|zxid| if zxid as u32 == 0 { 0 } else { zxid })
+async fn probe(address: SocketAddr) -> Answer {
+    match timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => Answer::Accepted,
+        Ok(Err(error)) => match error.kind() {
+            ErrorKind::ConnectionRefused => Answer::Refused,
+            // The server has closed its port during the handshake, and is asked again.
+            ErrorKind::ConnectionReset => Answer::Accepted,
+            ErrorKind::AddrNotAvailable | ErrorKind::NetworkUnreachable => Answer::Unreachable,
+            _ => Answer::Silent,
+        },
+        Err(_) => Answer::Silent,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    fn probes(addresses: [SocketAddr; 3], stopped: &[u64]) -> Probes {
+        let line = |(id, it): (u64, SocketAddr)| {
+            (format!("server.{id}"), format!("{}:1:{}", it.ip(), it.port()))
+        };
+        let ensemble = Ensemble::of(&(1..).zip(addresses).map(line).collect()).unwrap();
+        Probes::resolve(&ensemble, stopped).unwrap()
+    }
+
+    fn socket() -> (TcpSocket, SocketAddr) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = socket.local_addr().unwrap();
+        (socket, address)
+    }
+
+    /// Returns a port that drops connection requests, because its backlog is full.
+    async fn silent_port() -> (TcpListener, Vec<TcpStream>, SocketAddr) {
+        let (socket, address) = socket();
+        let (listener, mut streams) = (socket.listen(0).unwrap(), Vec::new());
+        let patience = Duration::from_millis(200);
+        while let Ok(stream) = timeout(patience, TcpStream::connect(address)).await {
+            streams.push(stream.unwrap());
+        }
+        (listener, streams, address)
+    }
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn silence_is_no_stop() {
+        let (_closed, refusing) = socket();
+        let (_listener, _streams, silent) = silent_port().await;
+        let error = probes([refusing, silent, refusing], &[]).check_stopped().await.unwrap_err();
+        assert!(error.to_string().contains("--assume-stopped 2"), "{error}");
+        probes([refusing, silent, refusing], &[2]).check_stopped().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_quorum_must_be_seen_running() {
+        let (_closed, refusing) = socket();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let open = listener.local_addr().unwrap();
+        assert!(probes([open, refusing, refusing], &[]).check_running().await.is_err());
+        probes([open, open, refusing], &[]).check_running().await.unwrap();
+    }
 }

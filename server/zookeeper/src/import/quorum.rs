@@ -31,7 +31,7 @@ pub(super) struct Position {
 }
 
 impl ServerFiles {
-    fn position(&self) -> Result<Position, ImportError> {
+    pub(super) fn position(&self) -> Result<Position, ImportError> {
         let logs = list(&self.log_dir, "log.")?;
         if logs.is_empty() {
             let why = "there is no log.ZXID: if ZooKeeper has a dataLogDir, pass it as --log-dir";

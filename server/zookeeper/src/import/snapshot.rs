@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! snapshot = "ZKSN" 2 db_id [session timeout] [key [ACL]] node… "/" seal
-//!            (zxid version digest seal (last_zxid seal)?)?
+//!            (zxid version digest seal)? (last_zxid seal)?
 //! node     = path data acl_key czxid mzxid ctime mtime version created_children aversion owner
 //!            pzxid
 //! seal     = adler32_of_all_before "/"
@@ -11,15 +11,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tenure_store::znodes::{Acl, Meta, Record};
+use tenure_store::znodes::{Acl, Kind, Meta, Record};
 
-use super::database::{Database, acl_of, kind_of};
+use super::database::{Database, acl_of};
 use crate::wire::jute::Reader;
 
 /// The version of ZooKeeper's digest algorithm that this importer can verify.
 pub(super) const DIGEST_VERSION: i32 = 2;
 /// The key by which a snapshot's znodes refer to the open ACL, `world:anyone` with all permissions.
 const OPEN_ACL: i64 = -1;
+
+/// The size of the last section of a snapshot: a zxid, and the seal.
+const LAST_ZXID_BYTES: usize = 8 + 8 + 5;
 
 pub(super) const DAMAGED: &str = "the snapshot is truncated or damaged";
 
@@ -56,9 +59,15 @@ impl Database {
             // then supplies that ACL, and until then the znode permits nothing.
             let closed = || acl_of(&[(0, "world".into(), "anyone".into())]);
             record.acl = acls.get(&key).cloned().unwrap_or_else(closed);
+            // The id of a session of server 255 can look like a TTL.
+            let owner = record.meta.kind.owner();
+            if database.timeouts_ms.contains_key(&owner) {
+                record.meta.kind = Kind::Ephemeral(owner);
+            }
             database.insert(record);
         }
-        if !reader.0.is_empty() {
+        // Each of the last two sections has a setting of its own.
+        if ![0, LAST_ZXID_BYTES].contains(&reader.0.len()) {
             let (Some(at), Some(version), Some(digest)) =
                 (reader.long(), reader.int(), reader.long())
             else {
@@ -70,6 +79,14 @@ impl Database {
             // snapshot's, the log has a digest too.
             database.digest =
                 (at != 0 && at == zxid && version == DIGEST_VERSION).then_some(digest);
+        }
+        if !reader.0.is_empty() {
+            let last_zxid = reader.long().ok_or(DAMAGED)?;
+            check_seal(bytes, reader)?;
+            // The first zxid of an epoch belongs to no transaction.
+            if last_zxid as u32 != 0 {
+                database.snapshot_end = database.snapshot_end.max(last_zxid);
+            }
         }
         Ok(database)
     }
@@ -88,7 +105,7 @@ fn node(path: Bytes, reader: &mut Reader) -> Option<(i64, Record)> {
         version: reader.int()?,
         created_children: reader.int()?,
         aversion: reader.int()?,
-        kind: kind_of(reader.long()?),
+        kind: Kind::of_owner(reader.long()?),
         pzxid: reader.long()?,
     };
     Some((key, Record { path, data, acl: Acl::default(), meta }))

@@ -62,7 +62,7 @@ struct Shared {
     keytab: Keytab,
     names: ShortNames,
     /// The running helper. It is started again by the next login after it has failed.
-    helper: Mutex<Option<Helper>>,
+    helper: Arc<Mutex<Option<Helper>>>,
     waiting: Semaphore,
     last_login: AtomicU64,
 }
@@ -70,7 +70,7 @@ struct Shared {
 impl Kerberos {
     /// Creates a verifier, without starting its helper.
     pub fn new(keytab: Keytab, names: ShortNames) -> Kerberos {
-        let helper = Mutex::new(None);
+        let helper = Arc::default();
         let waiting = Semaphore::new(MAX_WAITING);
         Kerberos(Arc::new(Shared { keytab, names, helper, waiting, last_login: AtomicU64::new(0) }))
     }
@@ -98,23 +98,28 @@ impl Kerberos {
             return Ok(Step::Refused(format!("the token has more than {MAX_TOKEN_BYTES} bytes")));
         }
         let _permit = waiting.try_acquire().map_err(|_| io::Error::other("too many logins"))?;
-        let mut slot = helper.lock().await;
-        // If this exchange fails or is cancelled, the helper is dropped, and so killed.
-        let mut helper = match slot.take() {
-            Some(helper) => helper,
-            None => Helper::start(keytab).await?,
-        };
+        let mut slot = helper.clone().lock_owned().await;
         let verb = if login.is_some() { "step" } else { "begin" };
         let login = login.unwrap_or_else(|| last_login.fetch_add(1, Relaxed));
         let request = format!("{verb} {login} {}\n", BASE64_STANDARD.encode(token));
-        let (word, text) = helper.exchange(&request).await?;
-        let helper = slot.insert(helper);
+        let keytab = keytab.clone();
+        // The helper has the state of all unfinished logins, so a connection that is closed must
+        // not cancel the exchange. If it fails, the helper is dropped, and so killed.
+        let exchange = tokio::spawn(async move {
+            let mut helper = match slot.take() {
+                Some(helper) => helper,
+                None => Helper::start(&keytab).await?,
+            };
+            let response = helper.exchange(&request).await?;
+            io::Result::Ok((response, slot.insert(helper).default_realm.clone()))
+        });
+        let ((word, text), default_realm) = exchange.await??;
         let decoded = || BASE64_STANDARD.decode(&text).map_err(io::Error::other);
         match &*word {
             "continue" => Ok(Step::Continue(login, decoded()?)),
             "done" => Ok(String::from_utf8(decoded()?)
                 .ok()
-                .and_then(|principal| names.id_of(&principal, &helper.default_realm))
+                .and_then(|principal| names.id_of(&principal, &default_realm))
                 .map_or_else(|| Step::Refused("the principal has no valid id".into()), Step::Done)),
             "refused" => Ok(Step::Refused(text)),
             _ => Err(io::Error::other(text)),
@@ -168,5 +173,28 @@ impl Helper {
             .and_then(|line| line.split_once(' '))
             .ok_or_else(|| io::Error::other(format!("{PROGRAM} has ended or does not respond")))?;
         Ok((word.to_owned(), text.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cancelled_login_leaves_the_helper_to_the_others() {
+        let script = "while read verb login token; do sleep 0.1; echo refused $login; done";
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = command.kill_on_drop(true).spawn().unwrap();
+        let (input, output) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
+        let (output, default_realm) = (BufReader::new(output), String::new());
+        let keytab = Keytab { path: "missing".into(), principal: "*".into() };
+        let kerberos = Kerberos::new(keytab, ShortNames::default());
+        let helper = Helper { _process: process, input, output, default_realm };
+        *kerberos.0.helper.lock().await = Some(helper);
+
+        let _ = timeout(Duration::from_millis(10), kerberos.step(Some(1), b"a")).await;
+        let next = kerberos.step(Some(2), b"b").await.unwrap();
+        assert!(matches!(next, Step::Refused(login) if login == "2"));
     }
 }

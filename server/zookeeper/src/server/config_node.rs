@@ -13,7 +13,7 @@ use std::time::Duration;
 use tenure_kv::{KvReplica, Replica};
 use tenure_raft::NodeId;
 use tenure_service::Service;
-use tenure_store::znodes::{CONFIG_PATH, Tree, TreeCommand};
+use tenure_store::znodes::{CONFIG_PATH, Migration, Tree, TreeCommand};
 use tokio::time::{sleep, timeout};
 
 use super::shared::time_ms;
@@ -89,6 +89,9 @@ fn own_line(replica: &Replica, address: &Address, lists_client_address: bool) ->
 /// `own` is the value for this member's `server.ID=` line in that znode.
 fn correction(replica: &Replica, own: Option<&str>, time_ms: i64) -> Option<TreeCommand> {
     let tree = replica.store().tree();
+    if tree.migration() == Migration::HandedBack {
+        return None;
+    }
     let before = text(tree);
     let parse = |line| {
         str::strip_prefix(line, "server.")?

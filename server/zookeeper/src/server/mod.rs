@@ -6,6 +6,7 @@ mod admin;
 mod admin_server;
 mod config_node;
 mod connection;
+mod listeners;
 mod monitoring;
 mod ports;
 mod proposal;
@@ -23,7 +24,8 @@ use tokio::task::JoinSet;
 
 pub use self::admin::WORDS;
 pub use self::config_node::advertise;
-pub use self::ports::{Bind, Listeners, Ports};
+pub use self::listeners::{Bind, Listeners};
+pub use self::ports::Ports;
 use self::shared::Server;
 use crate::options::Options;
 

@@ -4,7 +4,6 @@
 //! completed. ZooKeeper can serve there until then, and no client is told too early that its
 //! session has expired.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use futures_util::future::join_all;
 use tenure_net::{Listener, LogThrottle};
 use tokio::time::sleep;
 
+use super::listeners::{Bind, Listeners};
 use super::shared::Server;
 use super::{admin_server, connection};
 use crate::auth::Purpose;
@@ -20,25 +20,13 @@ use crate::auth::Purpose;
 /// The interval at which a member checks whether the import has completed, and tries to bind.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The bound sockets of the front end.
-pub struct Listeners {
-    /// The sockets for ZooKeeper's clients. Without any, the front end is disabled.
-    pub clients: Vec<Listener>,
-    /// The sockets of the AdminServer.
-    pub admin: Vec<Listener>,
-}
-
-/// A function that binds the sockets, or returns the reason why it cannot.
-pub type Bind =
-    Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<Listeners, String>> + Send>> + Send + Sync>;
-
 /// The ports on which the front end serves.
 pub enum Ports {
     /// Ports that are open from the start.
     Open(Listeners),
     /// Ports that open once the cluster has znodes.
     AfterImport {
-        /// The socket that accepts the import until then.
+        /// The socket that accepts the import until then, and afterwards only reports its outcome.
         import: Listener,
         /// The function that opens the ports.
         bind: Bind,
@@ -46,42 +34,58 @@ pub enum Ports {
 }
 
 impl Ports {
-    /// Accepts connections until the future is dropped.
+    /// Accepts connections until the future is dropped, or the tree is handed back to ZooKeeper.
     pub(super) async fn serve(self, server: Arc<Server>) {
-        let listeners = match self {
-            Ports::Open(listeners) => listeners,
+        {
+            let tree = server.lock().processor.tree().clone();
+            server.note_hand_back(&tree);
+        }
+        let mut is_handed_back = server.is_handed_back.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_handed_back.wait_for(|it| *it) => {}
+            () = self.accept_all(server) => {}
+        }
+    }
+
+    async fn accept_all(self, server: Arc<Server>) {
+        match self {
+            Ports::Open(listeners) => serve_clients(&server, listeners).await,
             Ports::AfterImport { import, bind } => {
                 tracing::info!(
                     address = %import.socket,
                     "waiting for an import; the ZooKeeper ports open after it"
                 );
-                tokio::select! {
-                    listeners = bind_after_import(&server, &bind) => listeners,
-                    () = accept(&server, import, Purpose::Import) => return,
-                }
+                let bind = server.bind.get_or_init(|| bind);
+                let clients =
+                    async { serve_clients(&server, bind_after_import(&server, bind).await).await };
+                // The import port stays open, so that an importer can learn the outcome.
+                tokio::join!(clients, accept(&server, import, Purpose::Import));
             }
-        };
-        let first = listeners.clients.first().and_then(|listener| listener.socket.address());
-        server.port.store(first.map_or(0, |address| address.port()), Relaxed);
-        let clients = listeners.clients.into_iter().map(|listener| {
-            let address = tracing::field::display(&listener.socket);
-            tracing::info!(address, tls = listener.tls.is_some(), "serving ZooKeeper clients");
-            accept(&server, listener, Purpose::Clients)
-        });
-        let admin = listeners.admin.into_iter().map(|listener| {
-            tracing::info!(address = %listener.socket, "serving ZooKeeper's AdminServer");
-            accept_probes(&server, listener)
-        });
-        tokio::join!(join_all(clients), join_all(admin));
+        }
     }
+}
+
+async fn serve_clients(server: &Arc<Server>, listeners: Listeners) {
+    let first = listeners.clients.first().and_then(|listener| listener.socket.address());
+    server.port.store(first.map_or(0, |address| address.port()), Relaxed);
+    let clients = listeners.clients.into_iter().map(|listener| {
+        let address = tracing::field::display(&listener.socket);
+        tracing::info!(address, tls = listener.tls.is_some(), "serving ZooKeeper clients");
+        accept(server, listener, Purpose::Clients)
+    });
+    let admin = listeners.admin.into_iter().map(|listener| {
+        tracing::info!(address = %listener.socket, "serving ZooKeeper's AdminServer");
+        accept_probes(server, listener)
+    });
+    tokio::join!(join_all(clients), join_all(admin));
 }
 
 async fn bind_after_import(server: &Server, bind: &Bind) -> Listeners {
     let mut failures = LogThrottle::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        let tree = server.lock().processor.tree().clone();
-        if !tree.is_populated() {
+        if !server.has_taken_over() {
             continue;
         }
         match bind().await {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicU16;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tenure_kv::zookeeper::{Output, Processor, Response};
@@ -14,13 +14,15 @@ use tenure_raft::Time;
 use tenure_service::activity::{Address, Load, LoadTable, Origin, Protocol, time_between};
 use tenure_service::{Service, TreeUpdate};
 use tenure_store::Command;
-use tenure_store::znodes::{Effect, Outcome, Tree};
-use tokio::sync::Notify;
+use tenure_store::znodes::{Effect, HAND_OVER_LEVEL, Migration, Outcome, Tree};
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::listeners::Bind;
 use super::records::Context;
 use super::statistics::{Statistics, Summary};
+use crate::import_port::{FREE, OUTDATED, PORTS_WORD, SERVING, STATE_WORD, WAITING};
 use crate::options::Options;
 use crate::wire::opcode;
 
@@ -44,6 +46,10 @@ pub(super) struct Server {
     pub(super) options: Arc<Options>,
     /// The first port for clients; 0 until it is open.
     pub(super) port: AtomicU16,
+    /// The function that opens the ports for clients, if they wait for an import.
+    pub(super) bind: OnceLock<Bind>,
+    /// Whether the tree has been handed back to ZooKeeper, so that the ports must close.
+    pub(super) is_handed_back: watch::Sender<bool>,
     pub(super) started: Instant,
     /// The signal that a connection has proposed an entry.
     pub(super) proposed: Notify,
@@ -206,6 +212,8 @@ impl Server {
             service,
             options: Arc::new(options),
             port: AtomicU16::new(0),
+            bind: OnceLock::new(),
+            is_handed_back: watch::Sender::new(false),
             started: Instant::now(),
             proposed: Notify::new(),
             state,
@@ -248,6 +256,36 @@ impl Server {
                 table.add(&origin, &path, &Load { watches: 1, ..Load::default() });
             }
         });
+    }
+
+    /// Whether an import has completed, so that this member serves or is about to.
+    pub(super) fn has_taken_over(&self) -> bool {
+        let tree = self.lock().processor.tree().clone();
+        self.port.load(std::sync::atomic::Ordering::Relaxed) != 0 || tree.is_populated()
+    }
+
+    /// Stops serving if `tree` has been handed back to ZooKeeper.
+    pub(super) fn note_hand_back(&self, tree: &Tree) {
+        if tree.migration() == Migration::HandedBack && !self.is_handed_back.send_replace(true) {
+            tracing::warn!(
+                "the znodes have been handed back to ZooKeeper, so its ports are closed (remove \
+                 --listen-zookeeper-urls)"
+            );
+            self.close_connections(true);
+        }
+    }
+
+    /// Responds to a four-letter word at the import port.
+    pub(super) async fn respond_to_importer(&self, word: [u8; 4]) -> Option<String> {
+        Some(match word {
+            STATE_WORD | PORTS_WORD if self.has_taken_over() => SERVING.to_owned(),
+            STATE_WORD if self.service.member().feature_level() < HAND_OVER_LEVEL => {
+                OUTDATED.to_owned()
+            }
+            STATE_WORD => WAITING.to_owned(),
+            PORTS_WORD => self.bind.get()?().await.map_or_else(|error| error, |_| FREE.to_owned()),
+            _ => return None,
+        })
     }
 
     /// Whether the member serves clients, at least with reads.
@@ -334,6 +372,7 @@ impl Server {
                     state.wake();
                     before
                 };
+                self.note_hand_back(&batch.last().expect("there is one").tree);
                 // The old tree and the updates are freed outside the lock, and on another thread if
                 // freeing them would delay the responses.
                 if batch

@@ -146,14 +146,14 @@ impl Decoder<'_> {
             opcode::IMPORT => {
                 let step = ImportStep::decode(&self.reader.bytes()?)?;
                 self.elements += match &step {
-                    ImportStep::Nodes(records) | ImportStep::Update { records, .. } => {
-                        records.len()
-                    }
+                    ImportStep::Nodes(records)
+                    | ImportStep::Update { records, .. }
+                    | ImportStep::HandOver { built_in: records, .. } => records.len(),
                     ImportStep::Remove(paths) => paths.len(),
                     ImportStep::Sessions(timeouts) => timeouts.len(),
-                    ImportStep::Begin { .. }
-                    | ImportStep::End { .. }
-                    | ImportStep::HandOver { .. } => 0,
+                    ImportStep::Begin { .. } | ImportStep::End { .. } | ImportStep::Finish => 0,
+                    // Anybody could take over the sessions of such an import.
+                    ImportStep::ClaimableHandOver { .. } => return None,
                 };
                 Write::Import(step)
             }

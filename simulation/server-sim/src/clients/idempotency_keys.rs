@@ -11,18 +11,11 @@ use tenure_api::session::SessionError;
 use tenure_workload::{Attempt, Environment, RETRY_DELAY, Rule, TIMEOUT, put};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, KeyedWrite};
 use crate::plan::Feature;
 
 /// The age up to which a key is certainly remembered: half of the default retention.
 const REMEMBERED_FOR: Duration = Duration::from_mins(5);
-
-/// A put of the key `name`, which is its idempotency key too.
-#[derive(Clone)]
-pub(crate) struct KeyedWrite {
-    name: String,
-    began_at: Instant,
-}
 
 /// The response to an attempt of a [`KeyedWrite`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -20,7 +20,6 @@ use tokio::task::{JoinHandle, spawn_local};
 
 pub(crate) use self::budgets::{check_released, resize_memory, scrape};
 pub(crate) use self::cache::run as keep_cache;
-pub(crate) use self::idempotency_keys::KeyedWrite;
 pub(crate) use self::member_list::check_published;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;

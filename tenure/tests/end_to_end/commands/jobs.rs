@@ -213,7 +213,7 @@ fn zookeeper_snapshot() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn an_interrupted_cutover_command_has_ended_when_the_migration_fails() {
+async fn an_interrupted_copy_command_has_ended_when_the_migration_fails() {
     let mut cluster = Cluster::new(1, &[]);
     let port = free_ports(2);
     let import = format!("127.0.0.1:{}", port + 1);
@@ -229,12 +229,13 @@ async fn an_interrupted_cutover_command_has_ended_when_the_migration_fails() {
     for (name, bytes) in files {
         fs::write(setup.directory.path().join(name), bytes).expect("a write");
     }
-    let words = format!("zk migrate . --config=zoo.cfg --server={import} --cutover-command");
+    let words =
+        format!("zk migrate . --config=zoo.cfg --server={import} --assume-current --copy-command");
     let mut migration = setup.start_with(&words, &["sh worker one; true"]);
     let worker = setup.pid("one").await;
     migration.signal(Signal::TERM);
     assert!(!migration.ended().await.success() && !exists(worker));
-    assert!(migration.log().ends_with("started again: interrupted\n"), "{}", migration.log());
+    assert!(migration.log().ends_with("been changed: interrupted\n"), "{}", migration.log());
 }
 
 #[tokio::test]

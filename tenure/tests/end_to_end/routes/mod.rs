@@ -104,6 +104,7 @@ async fn only_the_operator_can_become_root_once_a_znode_is_protected() {
         ("auth/user/changepw", &root),
         ("cluster/member/add", &member),
         ("cluster/member/update", &member),
+        ("tenure/znodes/export", &json!({ "expire_sessions": true })),
         ("tenure/session/end", &json!({ "session": owner.id().to_string() })),
     ] {
         let (status, response) = post(port, &format!("/v3/{path}"), body).await;

@@ -156,7 +156,9 @@ impl SessionTable {
             table.insert(id, session, output.map(|output| output.to_vec().into()));
         }
         keys.sort_unstable_by_key(|key| key.index);
-        keys.into_iter().for_each(|key| push_if_new(&mut table.keys, key));
+        for key in keys {
+            push_if_new(&mut table.keys, key);
+        }
         if layout.has_fingerprint {
             table.keys = earlier.map(|earlier| earlier.keys.clone()).unwrap_or_default();
             load_keys(&mut table.keys, layout, input)?;

@@ -86,7 +86,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
             // All values are passed on, so that contradicting ones are refused.
             IDEMPOTENCY_KEY | SESSION | SERIAL | WINDOW => _ = metadata.append(key, value.clone()),
             "authorization" | "grpc-timeout" | "traceparent" => {
-                _ = metadata.insert(key, value.clone())
+                metadata.insert(key, value.clone());
             }
             _ if unprefixed.is_some() => _ = metadata.insert(key, value.clone()),
             _ => {}

@@ -1,8 +1,8 @@
 //! Read-only mode: a member without a leader serves reads to the clients that accept stale data.
 //!
-//! A read-only session exists only in its connection. As in ZooKeeper, a replicated session cannot
-//! become read-only: it may have expired, and its client would go on relying on its ephemeral
-//! znodes.
+//! A read-only session exists only in its connection. As in ZooKeeper with local sessions, the
+//! owner of an ephemeral znode cannot become read-only: its session may have expired, and its
+//! client would go on relying on that znode.
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ impl<T> Processor<T> {
     /// it did.
     ///
     /// It does not unless the member is in read-only mode, has everything that the client has seen,
-    /// and is not asked to resume a replicated session.
+    /// and can see that the session to resume, if any, owns no ephemeral znode.
     pub fn connect_read_only(
         &mut self,
         now: Time,
@@ -76,8 +76,11 @@ impl<T> Processor<T> {
             }
             resumed => resumed,
         };
-        let is_replicated = id.to_be_bytes()[0] != ID_PREFIX || self.tree.session(id).is_some();
-        if !self.is_in_read_only_mode(now) || is_replicated || last_zxid > self.tree.zxid() {
+        let is_allowed = match self.tree.session(id) {
+            Some(it) => it.password == Some(password) && self.tree.ephemerals(id).next().is_none(),
+            None => id.to_be_bytes()[0] == ID_PREFIX,
+        };
+        if !self.is_in_read_only_mode(now) || !is_allowed || last_zxid > self.tree.zxid() {
             return false;
         }
         let generation = self.tree.zxid();

@@ -101,10 +101,11 @@ fn the_bytes_of_a_checkpoint_change_only_with_its_version() {
 }
 
 #[test]
-fn the_bytes_of_converted_sessions_and_kept_responses_change_only_with_the_version() {
+fn the_bytes_of_a_state_at_level_3_change_only_with_the_version() {
     let mut store = Store::new();
     apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: tables::LEASE, ttl_s: 60 }));
     let put = || Command::put(keys::put("key", 0));
+    znodes::hand_over(&mut store);
     for serial in [50, 52, 54] {
         apply(&mut store, &checked(serial, put()));
     }

@@ -60,10 +60,12 @@ fn import_steps() -> Vec<ImportStep> {
         ImportStep::Begin { .. } => ImportStep::Begin { last_zxid: 9 },
         ImportStep::Sessions(_) => ImportStep::Sessions(vec![(IMPORTED_SESSION, 4000)]),
         ImportStep::Nodes(_) => ImportStep::Nodes(records()),
-        ImportStep::HandOver { .. } => ImportStep::HandOver { timeout_ms: 5000 },
+        ImportStep::ClaimableHandOver { .. } => ImportStep::ClaimableHandOver { timeout_ms: 5000 },
         ImportStep::End { .. } => ImportStep::End { timeout_ms: 6000 },
         ImportStep::Update { .. } => ImportStep::Update { last_zxid: 10, records: records() },
         ImportStep::Remove(_) => ImportStep::Remove(vec!["/0".into()]),
+        ImportStep::HandOver { .. } => { ImportStep::HandOver { timeout_ms: 7000, last_zxid: 11, built_in: records() } },
+        ImportStep::Finish => ImportStep::Finish,
     ]
 }
 
@@ -111,6 +113,7 @@ pub(super) fn commands() -> Vec<TreeCommand> {
         TreeCommand::Renew(_) => TreeCommand::Renew(vec![1, 2]),
         TreeCommand::Expire { .. } => TreeCommand::Expire { due_us: 3 },
         TreeCommand::EndSession(_) => TreeCommand::EndSession(4),
+        TreeCommand::HandBack => TreeCommand::HandBack,
         TreeCommand::Configure { .. } => {
             TreeCommand::Configure { mzxid: 5, data: "data".into(), time_ms: 6 }
         },
@@ -143,6 +146,16 @@ pub(super) fn import(store: &mut Store) -> Session {
     }
     assert!(store.tree().sessions().any(|session| session.is_claimable));
     session
+}
+
+/// Hands a session over with its password.
+pub(super) fn hand_over(store: &mut Store) {
+    let effects = apply(store, &Command::Znodes(TreeCommand::Connect(CONNECT)));
+    let [Effect::Attached(session)] = effects[..] else { panic!("{effects:?}") };
+    let last = ImportStep::HandOver { timeout_ms: 1, last_zxid: 9, built_in: Vec::new() };
+    for step in import_steps().into_iter().take(2).chain([last]) {
+        write(store, session, Write::Import(step));
+    }
 }
 
 /// Deletes a znode, and creates one.

@@ -45,6 +45,11 @@ impl Tables {
         applying: &mut Applying,
     ) -> Outcome {
         let (outcome, kept) = self.apply_first(caller, command, applying);
+        // Clients cannot tell this from another lack of space, and retry it with the same key.
+        if matches!(outcome, Err(Rejection::Quota(_))) {
+            applying.execution = None;
+            return outcome;
+        }
         applying.kept = kept.map(|response| {
             let mut bytes = Vec::with_capacity(response.len() + 10);
             put_signed(self.keys.revision(), &mut bytes);

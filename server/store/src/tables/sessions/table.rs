@@ -120,12 +120,12 @@ impl Sessions {
             return Err(Rejection::SerialTooOld);
         }
         // A write that evicts a response of its session adds none, so it is allowed at the limit.
-        let evicts = || match check {
-            Some(RetryCheck { window, .. }) => count >= window,
-            None => {
-                let oldest = self.kept.range(all_of(session)).next();
-                count == 0 && oldest.is_some_and(|((_, oldest), _)| is_behind(*oldest, serial))
+        let evicts = || {
+            if let Some(RetryCheck { window, .. }) = check {
+                return count >= window;
             }
+            let oldest = self.kept.range(all_of(session)).next();
+            count == 0 && oldest.is_some_and(|((_, oldest), _)| is_behind(*oldest, serial))
         };
         if is_over_quota && self.kept.len() + self.ranges.len() >= MAX_RESPONSES && !evicts() {
             return Err(Rejection::TooManyResponses);
@@ -144,7 +144,9 @@ impl Sessions {
         if position == 0 {
             let serials = self.kept.range(all_of(session)).map(|(place, _)| *place);
             let old: Vec<_> = serials.take_while(|&(_, old)| is_behind(old, serial)).collect();
-            old.into_iter().for_each(|place| drop(self.remove(place)));
+            for place in old {
+                self.remove(place);
+            }
         }
         let window = check.map_or(MAX_SESSION_WINDOW, |check| check.window);
         while let Some((&(_, oldest), &old)) = self.by_position.range(all_of(session)).next()
@@ -227,7 +229,9 @@ impl Sessions {
         if self.range_counts[&session] > MAX_RANGES {
             let lowest: Vec<Place> =
                 self.ranges.range(all_of(session)).map(|(place, _)| *place).take(2).collect();
-            lowest.iter().for_each(|&place| self.remove_range(place));
+            for &place in &lowest {
+                self.remove_range(place);
+            }
             self.insert_range(lowest[1], 1);
         }
     }

@@ -361,6 +361,15 @@ fn a_keyed_write_leaves_a_response_that_can_be_repeated() {
     assert_eq!((client.store.take_kept_response(), client.store.last_execution()), (None, None));
 }
 
+#[test]
+fn a_keyed_write_that_a_quota_refuses_can_be_retried() {
+    let mut client = Client::new();
+    let limits = crate::QuotaLimits { count: Some(0), bytes: None };
+    client.apply(&Command::Quotas(crate::QuotaCommand::SetQuota("k".into(), limits))).unwrap();
+    assert!(matches!(client.apply(&Command::Keyed(Box::new(put("a")))), Err(Rejection::Quota(_))));
+    assert_eq!((client.store.take_kept_response(), client.store.last_execution()), (None, None));
+}
+
 proptest! {
     /// A window of 0 stands for a write without a check, as a member sends it during an upgrade.
     #[test]

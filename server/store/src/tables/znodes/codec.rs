@@ -69,6 +69,7 @@ impl TreeCommand {
                 out.push(7);
                 put_signed(*session, out);
             }
+            TreeCommand::HandBack => out.push(9),
             TreeCommand::Expire { due_us } => {
                 out.push(3);
                 put_varint(*due_us, out);
@@ -112,6 +113,7 @@ impl TreeCommand {
             5 => TreeCommand::Renew(take_list(reader, take_session)?),
             7 => TreeCommand::EndSession(reader.signed()?),
             8 => TreeCommand::Claim(take_connect(reader)?, reader.array("password")?),
+            9 => TreeCommand::HandBack,
             other => return Err(DecodeError::UnknownTag("znode command", other)),
         })
     }
@@ -172,7 +174,13 @@ fn take_write(reader: &mut Reader<'_>) -> Result<Write, DecodeError> {
             records: take_list(reader, take_record)?,
         }),
         24 => Write::Import(ImportStep::Remove(take_list(reader, take_path)?)),
-        25 => Write::Import(ImportStep::HandOver { timeout_ms: reader.varint()? as u32 }),
+        25 => Write::Import(ImportStep::ClaimableHandOver { timeout_ms: reader.varint()? as u32 }),
+        26 => Write::Import(ImportStep::HandOver {
+            timeout_ms: reader.varint()? as u32,
+            last_zxid: reader.signed()?,
+            built_in: take_list(reader, take_record)?,
+        }),
+        27 => Write::Import(ImportStep::Finish),
         tag => Write::One(take_op(tag, reader)?),
     })
 }
@@ -213,10 +221,17 @@ impl ImportStep {
                 out.push(24);
                 put_list(paths, out, |path, out| put_bytes(path, out));
             }
-            ImportStep::HandOver { timeout_ms } => {
+            ImportStep::ClaimableHandOver { timeout_ms } => {
                 out.push(25);
                 put_varint((*timeout_ms).into(), out);
             }
+            ImportStep::HandOver { timeout_ms, last_zxid, built_in } => {
+                out.push(26);
+                put_varint((*timeout_ms).into(), out);
+                put_signed(*last_zxid, out);
+                put_records(built_in, out);
+            }
+            ImportStep::Finish => out.push(27),
         }
     }
 

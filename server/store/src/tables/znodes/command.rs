@@ -4,11 +4,11 @@
 use bytes::Bytes;
 
 use super::acl::{Acl, Identity};
+use super::migration::{HAND_OVER_LEVEL, Password};
 use super::node::{Kind, OVERHEAD_BYTES, Record};
 use super::outcome::Code;
 use super::path::parent_path;
 use super::quota::{self, QuotaMode};
-use super::tree::Password;
 
 /// A command on znodes or ZooKeeper sessions, as stored in a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +16,8 @@ pub enum TreeCommand {
     /// Begins or resumes a session.
     Connect(Connect),
     /// Resumes a session, even a [claimable](super::Session::is_claimable) one whose password does
-    /// not match. Such a session gets the random password in the second field.
+    /// not match. Such a session gets the password in the second field. A member
+    /// proposes this only if the client has ZooKeeper's password, and passes that one.
     Claim(Connect, Password),
     /// Executes a batch of requests of one session.
     Batch(Batch),
@@ -31,6 +32,9 @@ pub enum TreeCommand {
     },
     /// Ends a session at an operator's request, as if it had expired. This needs the role `root`.
     EndSession(i64),
+    /// Freezes the tree for good, so that ZooKeeper can take it over. This needs the role `root`,
+    /// and does nothing to a tree that is unused or is being imported.
+    HandBack,
     /// Sets the data of `/zookeeper/config`, unless the znode has changed since the proposing
     /// member read it.
     Configure {
@@ -147,16 +151,32 @@ pub enum ImportStep {
     /// Removes imported znodes, children first.
     Remove(Vec<Bytes>),
     /// Completes the import like `End`, and makes the sessions of the `Sessions` steps
-    /// [claimable](super::Session::is_claimable).
-    HandOver {
+    /// [claimable](super::Session::is_claimable). Only logs of feature level 2 contain this step.
+    ClaimableHandOver {
         /// The timeout for the other owners of ephemeral znodes, in milliseconds.
         timeout_ms: u32,
     },
+    /// Completes the import like `End`, and gives the sessions of the `Sessions` steps
+    /// [ZooKeeper's passwords](super::zookeeper_password), with which their clients resume them.
+    HandOver {
+        /// The timeout for the other owners of ephemeral znodes, in milliseconds.
+        timeout_ms: u32,
+        /// The last zxid of the imported data.
+        last_zxid: i64,
+        /// The built-in znodes. They come only now, because undoing an import keeps their ACLs.
+        built_in: Vec<Record>,
+    },
+    /// Declares the [move from ZooKeeper](super::Migration) finished. Any session with the
+    /// permission ADMIN on `/` may send this.
+    Finish,
 }
 
 impl ImportStep {
     fn has_records(&self) -> bool {
-        matches!(self, ImportStep::Nodes(_) | ImportStep::Update { .. })
+        matches!(
+            self,
+            ImportStep::Nodes(_) | ImportStep::Update { .. } | ImportStep::HandOver { .. }
+        )
     }
 }
 
@@ -239,13 +259,16 @@ impl Write {
 impl TreeCommand {
     /// The lowest feature level whose members can execute the command.
     pub fn feature_level(&self) -> u8 {
-        use ImportStep::{HandOver, Remove, Update};
-        let is_new = |write: &Write| {
-            matches!(write, Write::Import(Update { .. } | Remove(_) | HandOver { .. }))
+        use ImportStep::{ClaimableHandOver, Finish, HandOver, Remove, Update};
+        let level = |write: &Write| match write {
+            Write::Import(HandOver { .. } | Finish) => HAND_OVER_LEVEL,
+            Write::Import(Update { .. } | Remove(_) | ClaimableHandOver { .. }) => 2,
+            _ => 1,
         };
         match self {
             TreeCommand::Claim(..) => 2,
-            TreeCommand::Batch(batch) if batch.writes.iter().any(is_new) => 2,
+            TreeCommand::HandBack => HAND_OVER_LEVEL,
+            TreeCommand::Batch(batch) => batch.writes.iter().map(level).max().unwrap_or(1),
             _ => 1,
         }
     }

@@ -10,10 +10,11 @@ use bytes::Bytes;
 use super::acl::perms;
 use super::codec::{put_numbers, put_record, take_numbers, take_record, take_timeout};
 use super::command::ImportStep;
+use super::migration::{Migration, zookeeper_password};
 use super::node::{Fields, Kind, Meta, Node, Record};
 use super::outcome::Code;
 use super::path::{BUILT_IN, CONFIG_PATH, is_valid_path, parent_path};
-use super::sessions::{MAX_SESSIONS, SESSION_ID_PREFIX};
+use super::sessions::{MAX_SESSIONS, is_own_session};
 use super::tree::{FIRST_ZXID, MAX_ZXID, Session, Tree};
 use super::writes::{Execution, due_us};
 use crate::wire::Reader;
@@ -30,7 +31,9 @@ impl Execution<'_> {
         match step {
             ImportStep::Begin { last_zxid } => {
                 self.permitted(b"/", perms::ADMIN)?;
-                if self.tree.nodes.len() > BUILT_IN.len() {
+                if self.tree.nodes.len() > BUILT_IN.len()
+                    || self.tree.migration != Migration::NotBegun
+                {
                     return Err(Code::NotEmpty);
                 }
                 if self.tree.sessions.len() > 1 {
@@ -40,33 +43,52 @@ impl Execution<'_> {
                 self.tree.importer = self.session;
                 Ok(())
             }
+            ImportStep::Finish => {
+                self.permitted(b"/", perms::ADMIN)?;
+                if self.tree.migration == Migration::NotBegun {
+                    return Err(Code::BadArguments);
+                }
+                self.tree.migration = Migration::Finished;
+                Ok(())
+            }
             _ if self.tree.importer != self.session => Err(Code::BadArguments),
             ImportStep::Nodes(records) => records
                 .iter()
                 .try_for_each(|record| self.tree.add_record(record, self.now_us, self.time_ms)),
-            ImportStep::Update { last_zxid, records } => {
-                self.tree.pass_epoch_of(*last_zxid)?;
-                records
-                    .iter()
-                    .try_for_each(|record| self.tree.put_record(record, self.now_us, self.time_ms))
-            }
+            ImportStep::Update { last_zxid, records } => self.update(*last_zxid, records),
             ImportStep::Remove(paths) => paths.iter().try_for_each(|it| self.tree.remove_leaf(it)),
             ImportStep::Sessions(timeouts) => timeouts
                 .iter()
                 .try_for_each(|&(id, timeout_ms)| self.tree.add_session(id, timeout_ms)),
-            ImportStep::End { timeout_ms } | ImportStep::HandOver { timeout_ms } => {
-                let listed = self.tree.sessions.clone();
-                self.tree.start_sessions(*timeout_ms, self.now_us)?;
-                if let ImportStep::HandOver { .. } = step {
-                    for &session in listed.values().filter(|it| it.password.is_none()) {
-                        let claimable = Session { is_claimable: true, ..session };
-                        self.tree.put_session(claimable.renewed(self.now_us));
-                    }
-                }
-                self.tree.importer = 0;
+            ImportStep::End { timeout_ms } => self.end_import(*timeout_ms, |session| session),
+            ImportStep::ClaimableHandOver { timeout_ms } => {
+                self.end_import(*timeout_ms, |session| Session { is_claimable: true, ..session })
+            }
+            ImportStep::HandOver { timeout_ms, last_zxid, built_in } => {
+                self.update(*last_zxid, built_in)?;
+                let resumable =
+                    |it: Session| Session { password: Some(zookeeper_password(it.id)), ..it };
+                self.end_import(*timeout_ms, resumable)?;
+                self.tree.migration = Migration::Reversible;
                 Ok(())
             }
         }
+    }
+
+    fn update(&mut self, last_zxid: i64, records: &[Record]) -> Result<(), Code> {
+        self.tree.pass_epoch_of(last_zxid)?;
+        records.iter().try_for_each(|it| self.tree.put_record(it, self.now_us, self.time_ms))
+    }
+
+    /// Completes the import, and applies `change` to the sessions that its steps have listed.
+    fn end_import(&mut self, timeout_ms: u32, change: fn(Session) -> Session) -> Result<(), Code> {
+        let listed = self.tree.sessions.clone();
+        self.tree.start_sessions(timeout_ms, self.now_us)?;
+        for &session in listed.values().filter(|it| it.password.is_none()) {
+            self.tree.put_session(change(session).renewed(self.now_us));
+        }
+        self.tree.importer = 0;
+        Ok(())
     }
 }
 
@@ -90,10 +112,11 @@ impl Tree {
         self.node_count().saturating_sub(BUILT_IN.len())
     }
 
-    /// Whether the tree has znodes or imported sessions, and no import is in progress.
+    /// Whether a hand-over, a znode or an imported session shows that an import has completed.
     pub fn is_populated(&self) -> bool {
-        let is_imported = |session: &Session| session.id >> 56 != SESSION_ID_PREFIX >> 56;
-        self.importer == 0 && (self.own_node_count() > 0 || self.sessions().any(is_imported))
+        let has_content =
+            || self.own_node_count() > 0 || self.sessions().any(|it| !is_own_session(it.id));
+        self.migration != Migration::NotBegun || self.importer == 0 && has_content()
     }
 
     /// Raises the zxid to the epoch after that of `last_zxid`, unless it is there already.

@@ -11,6 +11,7 @@
 //!      | 4 record num_children due_us changed
 //!      | 5 restarted_us                    after the header, unless it is 0
 //!      | 6, like 2                         a claimable session
+//!      | 7 stage:1                         the stage of a move from ZooKeeper, unless it is 0
 //! ```
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::codec::{put_numbers, put_record, take_numbers, take_record};
+use super::migration::Migration;
 use super::node::{Fields, Kind, Node, Record};
 use super::path::{BUILT_IN, is_valid_path, parent_path};
 use super::quota::Quota;
@@ -34,6 +36,7 @@ const TREE_DOMAIN: u64 = 22;
 enum Item {
     Header { since: i64, zxid: i64, term: u64, importer: i64 },
     Restarted(u64),
+    Migration(Migration),
     Session(Session),
     Deletion(i64, Bytes),
     Node(Node),
@@ -50,6 +53,7 @@ impl Item {
                 out.push(5);
                 put_numbers([time_us as i64], out);
             }
+            &Item::Migration(stage) => out.extend([7, stage as u8]),
             &Item::Session(Session {
                 id,
                 timeout_ms,
@@ -108,6 +112,11 @@ impl Item {
                 Item::Node(Node::new(&path, data.as_deref(), &acl.0, fields))
             }
             5 => Item::Restarted(reader.signed()? as u64),
+            7 => {
+                let stage = reader.byte("stage")?;
+                let known = Migration::ALL.get(usize::from(stage));
+                Item::Migration(*known.ok_or(DecodeError::UnknownTag("stage", stage))?)
+            }
             other => return Err(DecodeError::UnknownTag("znode tree item", other)),
         })
     }
@@ -132,14 +141,16 @@ impl Tree {
         Cursor { zxid: since, .. }: Cursor,
     ) -> impl Iterator<Item = Item> + use<> {
         let since = if since >= self.deletions.complete_above { since } else { 0 };
-        let Tree { zxid, term, restarted_us, importer, nodes, sessions, deletions, .. } =
-            self.clone();
+        let Tree {
+            zxid, term, restarted_us, importer, migration, nodes, sessions, deletions, ..
+        } = self.clone();
         let deletions =
             deletions.list.into_iter().filter(move |(zxid, _)| since > 0 && *zxid > since);
         // The built-in znodes of a new tree have the zxid 0.
         let changed = nodes.changed_after(if since == 0 { -1 } else { since });
         std::iter::once(Item::Header { since, zxid, term, importer })
             .chain((restarted_us > 0).then_some(Item::Restarted(restarted_us)))
+            .chain((migration != Migration::NotBegun).then_some(Item::Migration(migration)))
             .chain(sessions.into_iter().map(|(_, session)| Item::Session(session)))
             .chain(deletions.map(|(zxid, path)| Item::Deletion(zxid, path)))
             .chain(changed.take_while(move |_| since < zxid).map(Item::Node))
@@ -150,7 +161,7 @@ impl Tree {
 impl Table for Tree {
     fn hash(&self) -> u64 {
         Hasher::new(TREE_DOMAIN)
-            .word(self.sum.wrapping_add(self.restarted_us))
+            .word(self.sum.wrapping_add(self.restarted_us).wrapping_add(self.migration as u64))
             .word(self.zxid as u64)
             .word(self.term)
             .word(self.importer as u64)
@@ -163,7 +174,7 @@ impl Table for Tree {
 
     fn part_bytes(&self, since: Cursor) -> u64 {
         let bytes = |item| match item {
-            Item::Header { .. } | Item::Restarted(_) | Item::Session(_) => 48,
+            Item::Header { .. } | Item::Restarted(_) | Item::Migration(_) | Item::Session(_) => 48,
             Item::Deletion(_, path) => 8 + path.len() as u64,
             Item::Node(node) => {
                 56 + (node.path().len() + node.encoded_acl().len()) as u64
@@ -218,6 +229,7 @@ impl Table for Tree {
                 self.sessions.clone().keys().for_each(|&id| self.remove_session(id));
             }
             Item::Restarted(time_us) => self.restarted_us = time_us,
+            Item::Migration(stage) => self.migration = stage,
             Item::Session(session) => self.put_session(session),
             Item::Deletion(zxid, path) => {
                 self.remove(&path);
@@ -245,6 +257,7 @@ impl Table for Tree {
                 (zxid, term, importer) == (self.zxid, self.term, self.importer)
             }
             Item::Restarted(time_us) => time_us == self.restarted_us,
+            Item::Migration(stage) => stage == self.migration,
             Item::Session(session) => self.session(session.id) == Some(&session),
             Item::Deletion(zxid, _) => zxid <= self.zxid,
             Item::Node(node) => {

@@ -16,6 +16,7 @@ mod command;
 mod import;
 mod index;
 mod items;
+mod migration;
 mod node;
 mod outcome;
 mod path;
@@ -27,12 +28,13 @@ mod writes;
 pub use access::{Access, MAX_CHECKED_ACL_BYTES};
 pub use acl::{Acl, AclEntry, Identity, Scheme, parse_network, perms};
 pub use command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
+pub use migration::{HAND_OVER_LEVEL, Migration, Password, zookeeper_password};
 pub use node::{Kind, MAX_TTL_MS, Meta, Node, Record, Stat, read_ahead};
 pub use outcome::{Change, Code, Effect, EventType, Outcome, Refusal, WriteResult};
 pub use path::{BUILT_IN, CONFIG_PATH, QUOTA_PATH, is_valid_path, parent_path};
 pub use quota::{Excess, Limit, Quota, QuotaMode, Usage};
-pub use sessions::MAX_SESSIONS;
-pub use tree::{Password, Session, Tree, grace_us};
+pub use sessions::{MAX_SESSIONS, is_own_session};
+pub use tree::{Session, Tree, grace_us};
 
 #[cfg(test)]
 mod tests;

@@ -242,6 +242,11 @@ impl Node {
         self.0.0.meta.kind
     }
 
+    /// The znode's metadata, as ZooKeeper stores it.
+    pub fn meta(&self) -> Meta {
+        self.fields().meta
+    }
+
     /// The znode's metadata, as clients see it.
     pub fn stat(&self) -> Stat {
         let Fields { meta, num_children, .. } = self.fields();

@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use super::access::Access;
 use super::command::{Batch, Connect, ImportStep, TreeCommand, Write};
+use super::migration::{Migration, Password, zookeeper_password};
 use super::node::read_ahead;
 use super::outcome::{Effect, Outcome, Refusal, WriteResult};
 use super::path::{CONFIG_PATH, parent_path};
 use super::quota::QuotaMode;
-use super::tree::{Password, Session, Tree};
+use super::tree::{Session, Tree};
 use super::writes::Execution;
 use crate::table::{Applying, Responses};
 
@@ -25,13 +26,18 @@ const MAX_EXPIRED: usize = 1024;
 const PREFETCH_NODES: usize = 128;
 /// The fixed top byte of the id of every new session. (ZooKeeper puts the server's id in this
 /// byte.)
-pub(super) const SESSION_ID_PREFIX: i64 = 0x7e << 56;
+const SESSION_ID_PREFIX: i64 = 0x7e << 56;
 /// The number of znode operations that take as long as one operation on an etcd key, for estimating
 /// whether a command is slow to apply.
 const OPS_PER_KEY: usize = 4;
 /// The number of ACL bytes that take as long to check as one znode operation, for estimates of
 /// work.
 const ACL_BYTES_PER_OP: usize = 2 << 10;
+
+/// Whether the id is of a session that has begun on Tenure, and not on ZooKeeper.
+pub fn is_own_session(id: i64) -> bool {
+    id >> 56 == SESSION_ID_PREFIX >> 56
+}
 
 impl Tree {
     /// Applies a command. It cannot fail as a whole: errors are among its effects.
@@ -57,6 +63,21 @@ impl Tree {
             tree: self,
         };
         let (connection, result) = match command {
+            _ if execution.tree.migration == Migration::HandedBack => match command {
+                TreeCommand::Connect(Connect { connection, .. })
+                | TreeCommand::Claim(Connect { connection, .. }, _)
+                | TreeCommand::Batch(Batch { connection, .. }) => {
+                    (Some(*connection), Err(Refusal::Busy))
+                }
+                _ => (None, Ok(())),
+            },
+            TreeCommand::HandBack => {
+                if execution.tree.is_used() && execution.tree.importer == 0 {
+                    execution.tree.zxid += 1;
+                    execution.tree.migration = Migration::HandedBack;
+                }
+                (None, Ok(()))
+            }
             TreeCommand::Connect(connect) => {
                 (Some(connect.connection), execution.connect(connect, None))
             }
@@ -131,7 +152,10 @@ impl Tree {
                 return self.importer != 0 || self.ephemerals.len() + self.due.len() > most;
             }
             TreeCommand::Renew(sessions) => return sessions.len() > most,
-            TreeCommand::Connect(_) | TreeCommand::Claim(..) | TreeCommand::Configure { .. } => {
+            TreeCommand::Connect(_)
+            | TreeCommand::Claim(..)
+            | TreeCommand::Configure { .. }
+            | TreeCommand::HandBack => {
                 return false;
             }
         };
@@ -168,6 +192,9 @@ impl Execution<'_> {
             id = SESSION_ID_PREFIX | (self.tree.zxid + 1) & ((1 << 56) - 1);
             while self.tree.sessions.contains_key(&id) {
                 id += 1;
+            }
+            if self.tree.migration == Migration::Reversible {
+                password = zookeeper_password(id);
             }
         } else if self.tree.session(id).is_none_or(|session| session.password != Some(password)) {
             // The session may yet be imported, and a client takes an expiry as final.

@@ -7,6 +7,7 @@ use imbl::{OrdMap, OrdSet, Vector};
 
 use super::acl::{Acl, AclEntry, perms};
 use super::index::Index;
+use super::migration::{Migration, Password, zookeeper_password};
 use super::node::{Fields, Key, Kind, Meta, Node};
 use super::path::{self, BUILT_IN, CONFIG_PATH};
 use super::quota::{Quota, Quotas};
@@ -36,9 +37,6 @@ const SESSION_DOMAIN: u64 = 21;
 /// The only entry in the ACL that `/zookeeper/config` has at first.
 const READ_ONLY: AclEntry<'static> = AclEntry { perms: perms::READ, ..AclEntry::OPEN };
 
-/// The password with which a client resumes its session.
-pub type Password = [u8; 16];
-
 /// Returns the grace period of a session, in microseconds: a quarter of its timeout, and at most
 /// one second.
 ///
@@ -58,8 +56,8 @@ pub struct Session {
     /// The password for resuming the session. `None` after an import, a restore or a forced new
     /// cluster: the session then cannot be resumed unless it is claimable.
     pub password: Option<Password>,
-    /// Whether a handshake resumes the session without its password. ZooKeeper's files have no
-    /// passwords, so a migrated session is claimable until a client has used it.
+    /// Whether a `Claim` resumes the session without its password. Only the entries of feature
+    /// level 2 set this.
     pub is_claimable: bool,
     /// The zxid at which the session was attached to its current connection.
     pub generation: i64,
@@ -116,6 +114,7 @@ pub struct Tree {
     /// The id of the session that is importing data from ZooKeeper, or 0 if no import is in
     /// progress.
     pub(super) importer: i64,
+    pub(super) migration: Migration,
     pub(super) nodes: Index,
     pub(super) sessions: OrdMap<i64, Session>,
     /// The index of ephemeral znodes, by session id and path.
@@ -168,6 +167,17 @@ impl Tree {
     /// The zxid of the last transaction.
     pub fn zxid(&self) -> i64 {
         self.zxid
+    }
+
+    /// The stage of the move from ZooKeeper.
+    pub fn migration(&self) -> Migration {
+        self.migration
+    }
+
+    /// Whether ZooKeeper could resume every session, including any that begins from now on.
+    pub fn has_zookeepers_passwords(&self) -> bool {
+        let is_derived = |it: &Session| it.password == Some(zookeeper_password(it.id));
+        self.migration == Migration::Reversible && self.sessions().all(is_derived)
     }
 
     /// Whether the tree has had any transaction. An unused tree is left out of the state's hash,
@@ -288,6 +298,9 @@ impl Tree {
     /// The earliest cluster time at which [`TreeCommand::Expire`](super::TreeCommand::Expire) may
     /// have something to do, in microseconds.
     pub fn next_expiry_us(&self) -> Option<u64> {
+        if self.migration == Migration::HandedBack {
+            return None;
+        }
         // No znode expires during an import.
         let node_us =
             if self.importer == 0 { self.due.get_min().map(|(due_us, _)| *due_us) } else { None };
@@ -306,6 +319,7 @@ impl Tree {
             term: 0,
             restarted_us: 0,
             importer: 0,
+            migration: Migration::NotBegun,
             nodes,
             sessions,
             ephemerals,

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tenure_service::Error;
-use tenure_store::znodes::{Connect, Password, TreeCommand};
+use tenure_store::znodes::{Connect, Password, TreeCommand, zookeeper_password};
 use tokio::time::timeout;
 
 use super::Connection;
@@ -28,6 +28,9 @@ impl Connection {
         if self.auth.purpose == Purpose::Import && handshake.session != 0 {
             return Err(io::Error::other("the import port resumes no session"));
         }
+        if self.auth.purpose == Purpose::Import && self.server.has_taken_over() {
+            return Err(io::Error::other("the import has completed"));
+        }
         let connect = self.connect_of(handshake);
         let identities = self.auth.identities().clone();
         let now = self.server.now();
@@ -47,8 +50,11 @@ impl Connection {
         self.records.begin_handshake(handshake.session);
         let mut state = self.server.lock();
         let mut command = state.processor.connect(self.server.now(), connect, identities);
-        if state.processor.tree().session(connect.session).is_some_and(|it| it.is_claimable) {
-            command = TreeCommand::Claim(connect, self.server.service.host().random_bytes());
+        // A session that was handed over at feature level 2 is stored without its password.
+        if state.processor.tree().session(connect.session).is_some_and(|it| it.is_claimable)
+            && connect.password == zookeeper_password(connect.session)
+        {
+            command = TreeCommand::Claim(connect, connect.password);
         }
         drop(state);
         let third = Duration::from_millis((connect.timeout_ms / 3).into());

@@ -62,7 +62,7 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted, purpose: Purp
     let mut input = BytesMut::new();
     let result = match timeout(
         FIRST_BYTES_TIMEOUT,
-        greet(&server, &client, &mut stream, &mut input),
+        greet(&server, &client, purpose, &mut stream, &mut input),
     )
     .await
     {
@@ -106,12 +106,16 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted, purpose: Purp
 async fn greet(
     server: &Arc<Server>,
     client: &Arc<Client>,
+    purpose: Purpose,
     stream: &mut Stream,
     input: &mut BytesMut,
 ) -> io::Result<Option<Handshake>> {
     loop {
         if let Some(word) = input.first_chunk()
-            && let Some(text) = admin::respond(server, *word).await
+            && let Some(text) = match purpose {
+                Purpose::Clients => admin::respond(server, *word).await,
+                Purpose::Import => server.respond_to_importer(*word).await,
+            }
         {
             let memory = Reservation::new(client.clone());
             memory.take(text.len()).map_err(io::Error::other)?;

@@ -1,5 +1,5 @@
-//! What is known of the settings that are not translated. Any other setting may restrict access, so
-//! it is refused.
+//! The known settings that are not translated. Any other setting may restrict access, so it is
+//! refused.
 //!
 //! A name that ends with a dot or an underscore is a prefix.
 

@@ -7,7 +7,7 @@ use super::Converter;
 const TLS13_SUITES: [&str; 3] =
     ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
-/// What a port of ZooKeeper accepts, as far as a member supports it.
+/// The protocols and suites that a port of ZooKeeper accepts, as far as a member supports them.
 pub(super) struct Offer {
     tls12: bool,
     tls13: bool,

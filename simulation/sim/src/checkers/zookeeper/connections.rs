@@ -4,9 +4,9 @@
 //! within its timeout after any request that got a response.
 //!
 //! A read-only session has the same guarantees of order, executes nothing, and is never given to a
-//! client that resumes a replicated session.
+//! client that has seen an ephemeral znode of its session.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use tenure_kv::KvReplica;
 use tenure_kv::zookeeper::{Output, Read, Request, Response};
@@ -63,8 +63,6 @@ pub(crate) struct Connections {
     /// The model's zxid after each committed znode command, by log index.
     zxids: BTreeMap<u64, i64>,
     by_id: BTreeMap<u64, Connection>,
-    /// The ids of all sessions whose handshakes were committed.
-    replicated: BTreeSet<i64>,
     /// The last zxid that each client has received.
     seen: BTreeMap<usize, i64>,
     /// The time until which each session must not expire, by session id.
@@ -132,7 +130,6 @@ impl Connections {
                     .model
                     .connect(*connect, time_us)
                     .map(|session| (session, self.model.zxid()));
-                self.replicated.extend(result.ok().map(|(session, _)| session));
                 let before =
                     self.by_id.entry(connect.connection).or_default().handshake.replace(result);
                 judge.require(Rule::SessionOrder, before.is_none(), || {
@@ -155,7 +152,9 @@ impl Connections {
                 Ok(())
             }
             TreeCommand::Configure { .. } => Ok(()),
-            TreeCommand::Claim(..) => unreachable!("no simulated client imports sessions"),
+            TreeCommand::Claim(..) | TreeCommand::HandBack => {
+                unreachable!("no simulated client moves sessions from or to ZooKeeper")
+            }
         }
     }
 
@@ -215,11 +214,12 @@ impl Connections {
                 }
             }
             Traffic::Output(Output::Connected(Ok(session))) if connection.handshake.is_none() => {
-                judge.require(
-                    Rule::ZnodeResults,
-                    !self.replicated.contains(&session.id),
-                    || format!("#{id} resumes {session:?} without a committed handshake"),
-                )?;
+                let is_owner = self.model.at(session.generation).is_some_and(|it| {
+                    it.znodes.values().any(|znode| znode.stat.ephemeral_owner == session.id)
+                });
+                judge.require(Rule::ZnodeResults, !is_owner, || {
+                    format!("#{id} resumes {session:?} without a committed handshake")
+                })?;
                 connection.is_read_only = true;
                 connection.zxid = session.generation;
             }

@@ -1,9 +1,14 @@
-//! The migration of live sessions: an import that follows changes, and the claim of its sessions.
+//! The migration of live sessions: an import that follows changes,
+//! and the passwords of its sessions.
 
 use super::*;
+use crate::znodes::{Migration, zookeeper_password};
 
 const ZOOKEEPER_PASSWORD: [u8; 16] = [1; 16];
 const SESSION: i64 = 5;
+
+const HAND_OVER: ImportStep =
+    ImportStep::HandOver { timeout_ms: 0, last_zxid: 0, built_in: Vec::new() };
 
 fn import(client: &mut Client, step: ImportStep) -> Result<(), Code> {
     client.write(Write::Import(step))
@@ -43,8 +48,8 @@ fn imported(last_step: ImportStep) -> Client {
 }
 
 #[test]
-fn a_session_is_claimable_until_it_is_used() {
-    let mut client = imported(ImportStep::HandOver { timeout_ms: 0 });
+fn a_session_of_feature_level_2_is_claimable_until_it_is_used() {
+    let mut client = imported(ImportStep::ClaimableHandOver { timeout_ms: 0 });
     let store = &mut client.store;
     assert_eq!(resume(store, ZOOKEEPER_PASSWORD, None), Err(Refusal::Busy));
     // The first response is lost, so the client presents its old password twice.
@@ -64,7 +69,7 @@ fn only_a_hand_over_makes_sessions_claimable() {
     let mut client = imported(ImportStep::End { timeout_ms: 0 });
     assert_eq!(resume(&mut client.store, [1; 16], Some([2; 16])), Err(Refusal::Expired));
 
-    let mut tree = imported(ImportStep::HandOver { timeout_ms: 0 }).store.tree().clone();
+    let mut tree = imported(ImportStep::ClaimableHandOver { timeout_ms: 0 }).store.tree().clone();
     tree.fence_sessions();
     assert!(tree.sessions().all(|session| !session.is_claimable));
 }
@@ -87,7 +92,7 @@ fn an_import_follows_changes_and_stays_a_tree() {
         (remove("/d"), Err(Code::NoNode)),
         (remove("/a/b"), Ok(())),
         (update(LATER, owned()), Ok(())),
-        (ImportStep::HandOver { timeout_ms: 4_000 }, Ok(())),
+        (ImportStep::ClaimableHandOver { timeout_ms: 4_000 }, Ok(())),
     ] {
         assert_eq!(import(&mut client, step.clone()), expected, "{step:?}");
     }
@@ -96,4 +101,63 @@ fn an_import_follows_changes_and_stays_a_tree() {
     assert!(tree.zxid() > LATER);
     assert!(tree.ephemerals(SESSION).eq(["/a"]));
     assert!(!tree.session(SESSION).expect("an owner").is_claimable, "it was not listed");
+}
+
+/// The expected bytes are the output of Java's `Random`.
+#[test]
+fn passwords_are_those_of_zookeeper() {
+    let password = |id| u128::from_be_bytes(zookeeper_password(id));
+    assert_eq!(password(0x0100_0000_1234_0001), 0x81f5_7888_03c4_b75b_f142_00df_b837_28d5);
+    assert_eq!(password(-5), 0xd471_44b5_e45e_45c4_9c3b_7fdc_d662_57ba);
+}
+
+#[test]
+fn a_session_that_was_handed_over_resumes_only_with_its_password() {
+    let mut client = imported(HAND_OVER);
+    let store = &mut client.store;
+    assert_eq!(resume(store, [1; 16], None), Err(Refusal::Expired));
+    assert_eq!(resume(store, [1; 16], Some([2; 16])), Err(Refusal::Expired));
+    let password = zookeeper_password(SESSION);
+    assert_eq!(resume(store, password, None).map(|it| it.password), Ok(Some(password)));
+}
+
+#[test]
+fn new_sessions_have_zookeepers_passwords_until_the_move_is_finished() {
+    let mut client = imported(HAND_OVER);
+    let has_derived_password = |store: &mut Store| {
+        let connect = Connect {
+            connection: 2,
+            last_zxid: 0,
+            timeout_ms: 4_000,
+            session: 0,
+            password: [9; 16],
+        };
+        let [Effect::Attached(it)] = apply(store, TreeCommand::Connect(connect))[..] else {
+            panic!()
+        };
+        it.password == Some(zookeeper_password(it.id))
+    };
+    assert!(has_derived_password(&mut client.store));
+    assert_eq!(import(&mut client, ImportStep::Begin { last_zxid: 0 }), Err(Code::NotEmpty));
+    assert_eq!(import(&mut client, ImportStep::Finish), Ok(()));
+    assert_eq!(client.store.tree().migration(), Migration::Finished);
+    assert!(!has_derived_password(&mut client.store));
+    assert_eq!(import(&mut Client::new(), ImportStep::Finish), Err(Code::BadArguments));
+}
+
+#[test]
+fn a_tree_that_was_handed_back_never_changes_again() {
+    let mut client = imported(HAND_OVER);
+    let store = &mut client.store;
+    apply(store, TreeCommand::HandBack);
+    let frozen = (store.tree().zxid(), store.tree().session_count(), store.tree().node_count());
+    assert_eq!(resume(store, zookeeper_password(SESSION), None), Err(Refusal::Busy));
+    store.set_time(u64::MAX / 2);
+    let expire = TreeCommand::Expire { due_us: u64::MAX };
+    for command in [expire, TreeCommand::EndSession(SESSION), TreeCommand::HandBack] {
+        assert!(apply(store, command).is_empty());
+    }
+    let tree = store.tree();
+    assert_eq!((tree.zxid(), tree.session_count(), tree.node_count()), frozen);
+    assert_eq!((tree.migration(), tree.next_expiry_us()), (Migration::HandedBack, None));
 }

@@ -1,0 +1,66 @@
+//! Sends a file to a client in chunks, while another thread generates it.
+
+use prost::Message;
+use tenure_service::admission::blocking_pool::{BlockingPool, spawn_low_priority};
+use tenure_service::admission::memory_budget::Reservation;
+use tenure_service::admission::stall_timeout::{MAX_STALL, StallTimeout};
+use tenure_service::{Error, Limit};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+
+use crate::convert::to_status;
+
+/// The size of the chunks in which the file is sent. Each has some overhead, and ends with a short
+/// frame of HTTP/2. So they are larger than etcd's 32 KiB, but far below gRPC's limit of 4 MiB.
+pub(super) const CHUNK_BYTES: usize = 128 << 10;
+/// The capacity of the queue to the connection. Chunks are produced two at a time, and these should
+/// share one wake-up.
+const QUEUED_CHUNKS: usize = 5;
+
+/// The response stream of a call that sends a file.
+pub(crate) type Chunks<T> = ReceiverStream<Result<T, Status>>;
+/// The function that sends the next chunk.
+pub(crate) type Sink<'a, T> = &'a mut dyn FnMut(T) -> Result<(), Error>;
+
+/// Starts a thread that runs `write`, and returns the response stream.
+///
+/// Until it is sent, a state retains everything that has been overwritten or deleted since. The
+/// transfer is therefore aborted if the client falls below a minimum rate.
+pub(crate) fn stream<T: Message + 'static>(
+    pool: &BlockingPool,
+    write: impl FnOnce(Sink<'_, T>) -> Result<(), Error> + Send + 'static,
+) -> Result<Chunks<T>, Error> {
+    let permit = pool.backup_permit()?;
+    let (chunks, stream) = mpsc::channel(QUEUED_CHUNKS);
+    let final_status = chunks.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
+    let runtime = Handle::current();
+    let client = Reservation::for_current_client();
+    let started = spawn_low_priority("snapshot", move || {
+        let mut timeout = StallTimeout::new(Instant::now(), MAX_STALL).with_min_rate();
+        let mut send = |chunk: T| {
+            let bytes = chunk.encoded_len();
+            let deadline = timeout.deadline();
+            // A timer can only be created within the runtime.
+            let sent =
+                runtime.block_on(async { timeout_at(deadline, chunks.send(Ok(chunk))).await });
+            let Ok(sent) = sent else {
+                client.iter().for_each(Reservation::on_stall);
+                tracing::warn!("aborted a snapshot: the client reads too slowly");
+                return Err(Error::Stalled);
+            };
+            timeout.on_progress(Instant::now(), bytes);
+            sent.map_err(|_| Error::Canceled)
+        };
+        if let Err(error) = write(&mut send) {
+            // End the stream with an error, so that the client does not mistake a partial file for
+            // a complete one.
+            final_status.send(Err(to_status(error)));
+        }
+        drop(permit);
+    });
+    started.map_err(|_| Error::Overloaded(Limit::Backups))?;
+    Ok(ReceiverStream::new(stream))
+}
