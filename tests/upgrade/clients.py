@@ -103,7 +103,14 @@ class ZooKeeperSession:
         client.add_listener(self.states.append)
         client.create("/ephemeral", ephemeral=True)
         client.create("/queue")
-        client.ChildrenWatch("/queue", self.watched.update)
+        # kazoo's `ChildrenWatch` stops for good if a connection breaks just after a response.
+        client.add_listener(lambda state: self._watch() if state == KazooState.CONNECTED else None)
+        self._watch()
+
+    def _watch(self, event=None):
+        if event is None or event.type != "NONE":
+            listing = self.client.get_children_async("/queue", self._watch)
+            listing.rawlink(lambda it: self.watched.update(it.value or []))
 
     def write(self):
         with contextlib.suppress(ConnectionLoss):

@@ -81,7 +81,7 @@ def test_a_hand_over_that_arrives_after_the_abort_does_nothing(sandbox):
     site = Site(sandbox, 1)
     address = site.zookeeper.connect_string
     zk(address, "create", "/a")
-    zk(address, "set-acl", "/", "sasl:kafka:cdrwa", "world:anyone:r")
+    zk(address, "set-acl", "/", "digest:kafka:hash:cdrwa", "world:anyone:r")
     delayed = []
 
     def delay(send, client):
@@ -98,7 +98,7 @@ def test_a_hand_over_that_arrives_after_the_abort_does_nothing(sandbox):
     assert "tenure" not in four_letter_word(address, "srvr")
     # The aborted import has not left the root's ACL behind, which would lock the next one out.
     site.run("--cutover-command", f"kill -9 {site.zookeeper.pids}")
-    assert "sasl:kafka" in zk(address, "get-acl", "/")
+    assert "digest:kafka" in zk(address, "get-acl", "/")
 
 
 def test_a_hand_over_without_a_quorum_is_awaited(sandbox):

@@ -12,6 +12,7 @@ from tests.zookeeper.kerberos.test_kerberos import PROVIDER
 from tests.zookeeper.stores import convert, tls_settings, write_stores
 from tests.zookeeper.test_applications import Kafka
 from tests.zookeeper.test_conversion import NETTY
+from tests.zookeeper.test_export import start_on_export
 from tests.zookeeper.tools import zk
 
 NETTY_CLIENT = "org.apache.zookeeper.ClientCnxnSocketNetty"
@@ -102,3 +103,22 @@ def test_kafka_and_a_leader_latch_keep_their_sessions(sandbox, monkeypatch):
     # The second participant's watch has survived too.
     latches[0].kill()
     eventually("the second participant leads", lambda: "leads" in latches[1].log())
+
+    # The way back, with a session that has begun on Tenure.
+    latches.append(sandbox.start("latch2", *java, DIRECTORY / "Latch.java", servers))
+    latches[-1].wait_for_log("joined")
+    expected = owners(address)
+    [password] = sandbox.path.glob("**/root.password")
+    export = ["export", f"--endpoints=127.0.0.1:{ports['etcd']}", "--user=root"]
+    print(
+        zk(address, *export, f"--password-file={password}", "--output", sandbox.path / "exported")
+    )
+    start_on_export(zookeeper)
+    kafka.topics("--create", "--topic=three", "--partitions=2", "--replication-factor=2")
+    kafka.produce("three", range(10))
+    assert "tenure" not in four_letter_word(address, "srvr")
+    assert owners(address) == expected
+    assert kafka.znode("controller_epoch") == epoch
+    eventually("the latch leads again", lambda: latches[1].log().count("leads") == 2)
+    assert all("LOST" not in latch.log() for latch in latches)
+    assert all("Session expired" not in broker.log() for broker in kafka.brokers.values())

@@ -35,6 +35,13 @@ pub(super) fn last_zxid_in(bytes: Bytes) -> Result<i64, String> {
     Ok(last_zxid)
 }
 
+/// Whether all bytes are zeros, with which ZooKeeper pads its files to 64 MiB. Clients wait while
+/// these are checked, so whole blocks are compared.
+fn is_padding(bytes: &[u8]) -> bool {
+    const ZEROS: [u8; 4096] = [0; 4096];
+    bytes.chunks(ZEROS.len()).all(|block| block == &ZEROS[..block.len()])
+}
+
 fn zxid_of(record: &[u8]) -> Result<i64, String> {
     let zxid = record.get(ZXID_OFFSET..).and_then(<[u8]>::first_chunk);
     zxid.map(|bytes| i64::from_be_bytes(*bytes)).ok_or_else(|| "a record is malformed".into())
@@ -48,7 +55,7 @@ fn for_each_record(
     mut visit: impl FnMut(&[u8]) -> Result<i64, String>,
 ) -> Result<bool, String> {
     // A crash may also leave a file without a header.
-    if bytes.len() < HEADER_BYTES || bytes.iter().all(|&byte| byte == 0) {
+    if bytes.len() < HEADER_BYTES || is_padding(&bytes) {
         return Ok(true);
     }
     if !bytes.starts_with(b"ZKLG\0\0\0\x02") {
@@ -59,19 +66,17 @@ fn for_each_record(
         let rest = reader.0.clone();
         let checksum = reader.long();
         let record = reader.bytes().filter(|record| !record.is_empty());
-        let is_end = |rest: &[u8]| rest.iter().all(|&byte| byte == 0);
         match (record, reader.boolean()) {
             (Some(record), Some(true))
                 if checksum == Some(adler2::adler32_slice(&record).into()) =>
             {
                 *last_zxid = visit(&record)?;
             }
-            // ZooKeeper pads its files with zeros.
-            _ if is_end(&rest) => return Ok(!rest.is_empty()),
+            _ if is_padding(&rest) => return Ok(!rest.is_empty()),
             (None, _) if rest.len() < 12 => return Ok(false),
             // A crash has torn the last record, which nobody has acknowledged.
-            (_, Some(false)) if is_end(&reader.0) => return Ok(true),
-            (_, None) if is_end(&reader.0) => return Ok(false),
+            (_, Some(false)) if is_padding(&reader.0) => return Ok(true),
+            (_, None) if is_padding(&reader.0) => return Ok(false),
             _ => return Err(format!("the record after zxid {last_zxid:#x} is damaged")),
         }
     }

@@ -23,7 +23,7 @@ fn at(index: u64, time: u64) -> (Index, ClusterTime) {
 /// A key of `owner`, who is nobody if 0, for the request with this fingerprint.
 fn key(hash: u128, owner: u64, fingerprint: u64) -> Once {
     let (owner, fingerprint) = (NonZeroU64::new(owner), NonZeroU64::new(fingerprint));
-    Once { owner, fingerprint, ..Once::new(SessionId::of_key(hash), 0) }
+    Once { fingerprint, owner, ..Once::new(SessionId::of_key(hash), 0) }
 }
 
 fn limited(limits: SessionLimits) -> SessionTable {
