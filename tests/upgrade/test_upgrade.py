@@ -81,7 +81,8 @@ def test_upgrade_from_the_last_release(sandbox):
             member.stop()
             member.command = [*old, "serve"]
             assert member.start().wait(180) == 1
-            assert "start it with a newer version" in member.log()
+            # A checkpoint in a newer format is read before the feature level.
+            assert re.search("with a newer version|is not known to this version", member.log())
             member.command = [*new, "serve"]
             cluster.start()
             site.check()
