@@ -41,10 +41,20 @@ pub struct RealDisk {
     inode: (u64, u64),
     /// The id of the user who owns the directory.
     owner: u32,
-    /// The lock file, kept open to hold the lock. The kernel releases the lock when the process
-    /// exits.
-    _lock: File,
+    _lock: Lock,
     uses_direct_io: bool,
+}
+
+/// The lock file, kept open to hold the lock. The kernel releases the lock when the process exits.
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child that another thread is starting shares the descriptor
+        // until it executes its program.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
 }
 
 impl RealDisk {
@@ -75,7 +85,7 @@ impl RealDisk {
             .map_err(io("open the lock file of"))?;
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {
-                Ok(Self { path, directory, inode, owner, _lock: lock, uses_direct_io: false })
+                Ok(Self { path, directory, inode, owner, _lock: Lock(lock), uses_direct_io: false })
             }
             Err(Errno::WOULDBLOCK) => Err(DiskError::InUse { path }),
             Err(errno) => Err(io("lock")(errno.into())),
@@ -341,5 +351,19 @@ impl DiskFile for RealFile {
 
     fn sync(&mut self) -> io::Result<()> {
         self.file.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lock_ends_with_its_holder_although_a_child_shares_the_descriptor() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let RealDisk { _lock: lock, .. } = RealDisk::open(directory.path()).expect("it is free");
+        let _inherited = lock.0.try_clone().expect("a descriptor");
+        drop(lock);
+        RealDisk::open(directory.path()).expect("it is free again");
     }
 }
