@@ -280,7 +280,7 @@ async fn await_session(addresses: &[Address], tls: &Tls) -> Result<(), String> {
             match Client::connect(addresses, tls).await {
                 Ok(client) if is_own_session(client.session()) => return client.close().await,
                 Ok(client) => {
-                    last_error = format!("a ZooKeeper server answers at {}", client.address());
+                    last_error = format!("a ZooKeeper server responds at {}", client.address());
                     client.close().await;
                 }
                 Err(error) => last_error = error.to_string(),

@@ -23,7 +23,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result of a connection to a server. Of several addresses, the greatest result counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Answer {
+enum Response {
     /// There is no route to the address, as for IPv6 on a host without it.
     Unreachable,
     Refused,
@@ -104,15 +104,15 @@ impl Probes {
 
     /// Returns the servers that accept a connection. Fails unless all others refuse one.
     async fn running(&self) -> Result<Vec<u64>, ImportError> {
-        let answers = self.servers.values().map(async |(_, addresses)| {
+        let responses = self.servers.values().map(async |(_, addresses)| {
             join_all(addresses.iter().map(|&address| probe(address))).await.into_iter().max()
         });
         let mut running = Vec::new();
-        for ((&id, (name, _)), answer) in self.servers.iter().zip(join_all(answers).await) {
-            match answer {
-                Some(Answer::Accepted) => running.push(id),
-                Some(Answer::Refused) => {}
-                Some(Answer::Silent | Answer::Unreachable) | None => {
+        for ((&id, (name, _)), response) in self.servers.iter().zip(join_all(responses).await) {
+            match response {
+                Some(Response::Accepted) => running.push(id),
+                Some(Response::Refused) => {}
+                Some(Response::Silent | Response::Unreachable) | None => {
                     return Err(ImportError::Unproven(format!(
                         "server {id} at {name} neither accepts nor refuses a connection, so it may \
                          be running. Make it reachable, or pass --assume-stopped {id} if it is off \
@@ -125,17 +125,17 @@ impl Probes {
     }
 }
 
-async fn probe(address: SocketAddr) -> Answer {
+async fn probe(address: SocketAddr) -> Response {
     match timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => Answer::Accepted,
+        Ok(Ok(_)) => Response::Accepted,
         Ok(Err(error)) => match error.kind() {
-            ErrorKind::ConnectionRefused => Answer::Refused,
+            ErrorKind::ConnectionRefused => Response::Refused,
             // The server has closed its port during the handshake, and is asked again.
-            ErrorKind::ConnectionReset => Answer::Accepted,
-            ErrorKind::AddrNotAvailable | ErrorKind::NetworkUnreachable => Answer::Unreachable,
-            _ => Answer::Silent,
+            ErrorKind::ConnectionReset => Response::Accepted,
+            ErrorKind::AddrNotAvailable | ErrorKind::NetworkUnreachable => Response::Unreachable,
+            _ => Response::Silent,
         },
-        Err(_) => Answer::Silent,
+        Err(_) => Response::Silent,
     }
 }
 

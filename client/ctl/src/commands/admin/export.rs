@@ -48,7 +48,8 @@ impl ZnodeExport {
         let trial = trial.map_err(|why| format!("{why}\nThis run has changed nothing."))?;
         let [from, to] = [TRIAL_DIRECTORY, FINAL_DIRECTORY].map(|name| self.output.join(name));
         let report = if self.dry_run {
-            let (summary, time) = (summary(&trial, &from), started.elapsed());
+            let summary = summary(&trial, &from);
+            let time = started.elapsed();
             format!("{summary} in {time:.1?}. Use these files only for a test\n")
         } else {
             let exported = async {
