@@ -144,12 +144,16 @@ async fn no_request_fails_during_transfers() {
     };
     let renewals = async {
         while !is_over.get() {
+            let began = std::time::Instant::now();
             let request =
                 requiring_leader(futures_util::stream::iter([LeaseKeepAliveRequest { id: 7 }]));
             let mut stream =
                 client.lease.clone().lease_keep_alive(request).await.expect("a stream");
             let response = stream.get_mut().message().await.expect("a renewal");
-            assert_eq!(response.map(|response| response.ttl), Some(600));
+            // A member deducts a delay of half a second or more from the TTL.
+            let lowest = 600 - (2 * began.elapsed()).as_secs() as i64;
+            let ttl = response.expect("a response").ttl;
+            assert!((lowest..=600).contains(&ttl), "{ttl}");
         }
     };
     let znodes = async {
