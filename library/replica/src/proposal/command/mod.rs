@@ -102,6 +102,9 @@ impl Conditions {
     fn decode(bytes: &Bytes) -> Result<Conditions, CommandError> {
         let mut fields =
             bytes.get(FIXED_BYTES..command_offset(bytes)).ok_or(CommandError::Malformed)?;
+        if fields.is_empty() {
+            return Ok(Conditions::default());
+        }
         let mut field = |head: [u8; 2]| {
             let value;
             (value, fields) = fields.strip_prefix(&head)?.split_at_checked(head[1].into())?;
