@@ -61,7 +61,9 @@ pub use machine::{
     SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, Transaction, View,
 };
 #[doc(hidden)]
-pub use machine::{CloneMethods, DatabaseMethods, KEY_BYTES, KeyLimits, ReplayMethod, stable_hash};
+pub use machine::{
+    CloneMethods, DatabaseMethods, KEY_BYTES, KeyLimits, ReplayMethod, SavedKeys, stable_hash,
+};
 #[cfg(feature = "serde")]
 pub use machine::{load_state, load_with_serde, save_state, save_with_serde};
 pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};

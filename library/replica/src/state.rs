@@ -7,7 +7,7 @@ use tenure_raft::{Index, NodeId, Time};
 
 use crate::database::{DatabaseError, Ledger};
 use crate::identity::HistoryId;
-use crate::machine::sessions::SessionTable;
+use crate::machine::sessions::{SavedKeys, SessionTable};
 use crate::machine::{AnyMachine, MachineType, SnapshotWriter, StateMachine};
 use crate::membership::cluster_state::{ClusterState, Inheritance};
 
@@ -83,6 +83,12 @@ impl State {
     /// The description of the state machine's type.
     pub fn machine_type(&self) -> &'static MachineType {
         self.machine.machine_type()
+    }
+
+    /// Returns the idempotency keys, for an [import](crate::FirstCheckpoint::with_keys).
+    #[doc(hidden)]
+    pub fn saved_keys(&self) -> SavedKeys {
+        SavedKeys::new(&self.sessions, self.applied_index)
     }
 
     /// Returns the state machine, and drops the replica's metadata.

@@ -20,7 +20,7 @@ mod services;
 mod version;
 
 pub use backup::restore::{
-    RestoreError, RestoreOptions, alarm_of, permission as permission_of, read_database,
+    RestoreError, RestoreOptions, Restored, alarm_of, permission as permission_of, read_database,
     read_snapshot,
 };
 pub use backup::save::{write_database, write_snapshot};

@@ -77,10 +77,11 @@ impl ReplayedState {
     /// Fails for the same reasons as [`restore_replayed`].
     pub async fn restore(self, config: &Config, keep: Keep) -> Result<(), ServeError> {
         let state = self.state();
+        let keys = self.replay.state().saved_keys();
         let term = self.replay.last().term;
         // This frees memory. The temporary directory stays until its values are copied.
         drop(self.replay);
-        restore_replayed(config, state, term, keep).await
+        restore_replayed(config, state, keys, term, keep).await
     }
 
     /// Writes the state to the empty `file` as an etcd snapshot.
@@ -90,7 +91,8 @@ impl ReplayedState {
     /// Fails if a value cannot be read, or if the file cannot be written.
     pub fn write_snapshot(&self, file: &mut File) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(1 << 20, file);
-        tenure_etcd::write_snapshot(&self.state(), self.replay.last().term.0, &mut out)?;
+        let keys = self.replay.state().saved_keys();
+        tenure_etcd::write_snapshot(&self.state(), keys, self.replay.last().term.0, &mut out)?;
         out.flush()
     }
 }

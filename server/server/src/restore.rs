@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::pin::Pin;
 
-use tenure_etcd::{RestoreError, RestoreOptions};
+use tenure_etcd::{RestoreError, RestoreOptions, Restored};
 use tenure_kv::{Import, Kv};
-use tenure_replica::{FirstCheckpoint, MachineType};
+use tenure_replica::{FirstCheckpoint, MachineType, SavedKeys};
 use tenure_runtime::unstable::restore_member;
 use tenure_runtime::{StartError, Term};
 use tenure_store::Snapshot;
@@ -39,8 +39,7 @@ pub fn restore(
     // Boxed for the same reason as `serve`.
     Box::pin(async move {
         check_restorable(config)?;
-        let (machine, term) = tenure_etcd::read_snapshot(file, options)?;
-        create_member(config, machine, Term(term)).await
+        create_member(config, tenure_etcd::read_snapshot(file, options)?).await
     })
 }
 
@@ -53,16 +52,18 @@ pub fn restore(
 pub fn restore_replayed(
     config: &Config,
     state: Snapshot,
+    keys: SavedKeys,
     term: Term,
     keep: Keep,
 ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + '_>> {
     Box::pin(async move {
         check_restorable(config)?;
-        let import = Import::from_state(&state, keep.revisions).map_err(RestoreError::Keys)?;
+        let mut import = Import::from_state(&state, keep.revisions).map_err(RestoreError::Keys)?;
+        import.rest.applied_index = keys.import_index().0;
         // The old index is freed first, so that the two are never in memory together.
         drop(state);
         let machine = import.into_machine(keep.leases).map_err(RestoreError::Keys)?;
-        create_member(config, machine, term).await
+        create_member(config, Restored { machine, keys, term: term.0 }).await
     })
 }
 
@@ -85,10 +86,12 @@ pub fn check_restorable(config: &Config) -> Result<(), ServeError> {
     Ok(config.check_bootstrap()?)
 }
 
-async fn create_member(config: &Config, machine: Kv, term: Term) -> Result<(), ServeError> {
-    let hash = machine.store().state_hash().0 ^ term.0;
+async fn create_member(config: &Config, restored: Restored) -> Result<(), ServeError> {
+    let Restored { machine, keys, term } = restored;
+    let hash = machine.store().state_hash().0 ^ term ^ u64::from(keys.checksum());
     let load = |disk| async move {
-        FirstCheckpoint::import(disk, machine.into(), term, hash).map_err(StartError::from)
+        let first = FirstCheckpoint::import(disk, machine.into(), Term(term), hash);
+        first.map(|first| first.with_keys(&keys)).map_err(StartError::from)
     };
     restore_member(MachineType::of::<Kv>(), &config.member_options(), hash, load).await?;
     if config.host.is_simulated() { Ok(()) } else { Ok(config.layout().keep_etcd_out()?) }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use tenure_kv::{Kv, Salvaged};
 use tenure_migrate::Layout;
+use tenure_replica::SavedKeys;
 use tenure_runtime::unstable::inherit::{Stopped, read_stopped};
 use tenure_runtime::{Options, StartError};
 
@@ -27,14 +28,15 @@ pub fn salvage<E: From<ServeError>>(
     output: &Path,
     accept: impl FnOnce(&Salvaged) -> Result<(), E>,
 ) -> Result<Salvaged, E> {
-    let (salvaged, term) = read(data_dir, wal_dir)?;
+    let Stopped { state, last, .. } = read(data_dir, wal_dir)?;
+    let salvaged = state.machine::<Kv>().salvaged();
     accept(&salvaged)?;
-    write(&salvaged, term, output)?;
+    write(&salvaged, state.saved_keys(), last.term.0, output)?;
     Ok(salvaged)
 }
 
-/// Replays the member's log. Returns the result, and the term of the last entry.
-fn read(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(Salvaged, u64), ServeError> {
+/// Replays the member's log.
+fn read(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Stopped, ServeError> {
     let layout = Layout::new(data_dir, wal_dir);
     layout.check_access()?;
     if !layout.belongs_to_tenure() {
@@ -44,14 +46,13 @@ fn read(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(Salvaged, u64), Serv
     let options = Options::new("salvage", data_dir, "")
         .log_dir(wal_dir.map(Path::to_owned))
         .option_names(&FLAG_NAMES);
-    let Stopped { state, last, .. } = read_stopped(&options, Kv::default().salvaging().into())?;
-    Ok((state.machine::<Kv>().salvaged(), last.term.0))
+    Ok(read_stopped(&options, Kv::default().salvaging().into())?)
 }
 
-fn write(salvaged: &Salvaged, term: u64, output: &Path) -> Result<(), ServeError> {
+fn write(salvaged: &Salvaged, keys: SavedKeys, term: u64, output: &Path) -> Result<(), ServeError> {
     let file = File::options().write(true).create_new(true).mode(0o600).open(output);
     let mut out = BufWriter::new(file.map_err(|source| failed("create", output, source))?);
-    let written = tenure_etcd::write_snapshot(&salvaged.state, term, &mut out);
+    let written = tenure_etcd::write_snapshot(&salvaged.state, keys, term, &mut out);
     if let Err(source) = written.and_then(|()| out.flush()).and_then(|()| out.get_ref().sync_all())
     {
         let _ = fs::remove_file(output);

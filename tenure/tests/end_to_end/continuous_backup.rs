@@ -63,7 +63,7 @@ impl Backup {
 
     /// Restores a cluster of three to `target`, and starts it. Returns the cluster and the restore
     /// point, as `TIMELINE@INDEX`.
-    async fn restore(&self, mut target: String) -> (Cluster, String) {
+    pub(crate) async fn restore(&self, mut target: String) -> (Cluster, String) {
         let mut cluster = self.cluster(3);
         let all = cluster.initial_cluster();
         for member in &cluster.members {

@@ -15,7 +15,9 @@ use tokio::time::sleep;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
+use crate::backups;
 use crate::cluster::Cluster;
+use crate::continuous_backup::Backup;
 use crate::grpc::framed;
 use crate::users::{self, put, with};
 
@@ -203,5 +205,35 @@ async fn the_client_resends_only_to_a_server_that_honours_its_session() {
         let result = session.put("key", "value").await;
         assert!(matches!(result, Err(ClientError::NoResponse(_))), "{result:?}");
         assert_eq!(*executed.lock().unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_restored_cluster_has_the_keys_of_its_writes() {
+    let send = async |cluster: &Cluster, key: &str| {
+        outcome(cluster.members[0].client().kv.put(keyed(key, Request::new(put("a")))).await)
+    };
+    let backup = Backup::new();
+    let mut old = backup.cluster(1);
+    old.start().await;
+    assert_eq!(send(&old, "saved").await, "first");
+    let file = backup.path("saved.db");
+    backups::run(&["snapshot", "save", &file, "--endpoints", &old.endpoints()]).await.unwrap();
+    backup.await_revision(2).await;
+    backup.run(&["restore", "--to=latest", "--output", &backup.path("replayed.db")]).await.unwrap();
+    let (from_backup, _) = backup.restore("latest".to_owned()).await;
+    assert_eq!(send(&old, "later").await, "first");
+
+    let mut from_files = Cluster::new(2, &[]);
+    backups::restore(&from_files, &[&file, &file]).await;
+    from_files.start().await;
+    let mut from_output = Cluster::new(1, &[]);
+    backups::restore(&from_output, &[&backup.path("replayed.db")]).await;
+    from_output.start().await;
+    for cluster in [from_backup, from_files, from_output] {
+        assert_eq!(
+            [send(&cluster, "saved").await, send(&cluster, "later").await],
+            ["replay", "first"]
+        );
     }
 }

@@ -22,7 +22,9 @@ pub use self::erased::{AnyCommand, AnyMachine, AnyOutput, MachineType};
 pub(crate) use self::erased::{AnyTransaction, Command, EntryContext, borrow_command};
 pub use self::files::{FileId, FileInfo, SnapshotFiles};
 pub use self::receipt::Receipt;
-pub use self::sessions::{KEY_BYTES, KeyLimits, KeyUsage, SessionId, Sessions, stable_hash};
+pub use self::sessions::{
+    KEY_BYTES, KeyLimits, KeyUsage, SavedKeys, SessionId, Sessions, stable_hash,
+};
 pub use self::snapshot::{SnapshotReader, SnapshotWriter, View};
 pub use self::state_machine::{
     Batch, CloneMethods, Database, DatabaseMethods, Digest, ReplayMethod, StateMachine, Transaction,

@@ -231,6 +231,13 @@ impl Replica {
         self.slot.state().map(|state| state.sessions.key_usage())
     }
 
+    /// Returns the idempotency keys of the entries up to `last`; `None` while a worker has the
+    /// state.
+    #[doc(hidden)]
+    pub fn saved_keys(&self, last: Index) -> Option<crate::SavedKeys> {
+        self.slot.state().map(|state| crate::SavedKeys::new(&state.sessions, last))
+    }
+
     // ---- Storage --------------------------------------------------------------------------------
 
     /// The size of the state as a percentage of the quota; `None` if there is no quota.

@@ -13,7 +13,8 @@ use crate::checkpoint::worker::CheckpointWorker;
 use crate::database::IMPORT_INDEX;
 use crate::feature_level::{FeatureLevel, Incompatible, Release};
 use crate::identity::first_after;
-use crate::machine::AnyMachine;
+use crate::library_level::LibraryLevel;
+use crate::machine::{AnyMachine, SavedKeys};
 use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
 use crate::state::State;
 
@@ -215,6 +216,20 @@ impl<D: Disk> FirstCheckpoint<D> {
             EntryId { index: IMPORT_INDEX, ..first_after(EntryId::new(Index(0), term)) };
         let snapshot = Snapshot { last_included, ..Snapshot::default() };
         Ok(FirstCheckpoint { checkpoints, state, snapshot })
+    }
+
+    /// Gives an [imported](Self::import) state the idempotency keys of the cluster that it comes
+    /// from. The state then counts as the result of the entry at [`SavedKeys::import_index`].
+    #[doc(hidden)]
+    pub fn with_keys(mut self, keys: &SavedKeys) -> Self {
+        assert!(!self.state.machine_type().has_database, "a database stores its own index");
+        if !keys.is_empty() {
+            self.state.applied_index = keys.import_index();
+            self.snapshot.last_included.index = keys.import_index();
+            self.state.cluster.library_level = LibraryLevel::FINGERPRINTS;
+            keys.add_to(Arc::make_mut(&mut self.state.sessions));
+        }
+        self
     }
 
     /// Continues from the database of a cluster whose logs are lost, with the guarantees of a

@@ -14,7 +14,7 @@ fn raise_level(level: u8) -> Entry {
     let proposal = ProposalId { member: NodeId::new(1).unwrap(), incarnation: 1, attempt: 0 };
     let command = ClusterCommand::RaiseLevel {
         level,
-        library_level: crate::LibraryLevel::FIRST,
+        library_level: LibraryLevel::FIRST,
         history_id: 1,
         schema: Schema::default(),
     };

@@ -16,6 +16,7 @@ use tenure_api::pb::etcdserverpb::SnapshotResponse;
 use tenure_api::znodes::ZNODES_BUCKET;
 use tenure_bolt::{Bucket, File, Pairs};
 use tenure_kv::UnreadableValue;
+use tenure_replica::SavedKeys;
 use tenure_service::Error;
 use tenure_service::admission::blocking_pool::BlockingPool;
 use tenure_store::{Event, EventKind, Revision, Snapshot, Value};
@@ -26,6 +27,8 @@ use crate::version::STORAGE_VERSION;
 
 /// The name of the bucket that holds the quotas and write rates, keyed by consecutive numbers.
 pub(crate) const QUOTAS_BUCKET: &str = "tenureQuotas";
+/// The name of the bucket that holds the [idempotency keys](SavedKeys), keyed in the same way.
+pub(crate) const KEYS_BUCKET: &str = "tenureIdempotencyKeys";
 
 /// The response stream of the Snapshot call: the file in chunks.
 pub(crate) type SnapshotStream = Chunks<SnapshotResponse>;
@@ -34,15 +37,17 @@ pub(crate) type SnapshotStream = Chunks<SnapshotResponse>;
 pub(crate) fn stream(
     pool: &BlockingPool,
     state: Snapshot,
+    keys: SavedKeys,
     raft_term: u64,
     read: ReadValue,
 ) -> Result<SnapshotStream, Error> {
-    chunks::stream(pool, move |send| write(&state, raft_term, read, send))
+    chunks::stream(pool, move |send| write(&state, keys, raft_term, read, send))
 }
 
 /// Passes the snapshot file to `send` in chunks, followed by its SHA-256 checksum.
 pub(crate) fn write(
     state: &Snapshot,
+    keys: SavedKeys,
     raft_term: u64,
     read: ReadValue,
     mut send: impl FnMut(SnapshotResponse) -> Result<(), Error>,
@@ -52,7 +57,12 @@ pub(crate) fn write(
         is_laid_out: AtomicBool::new(false),
         failure: OnceLock::new(),
     });
-    let file = File::new(buckets(state, raft_term, values.clone()));
+    let mut buckets = buckets(state, raft_term, values.clone());
+    if !keys.is_empty() {
+        let pairs = move || -> Pairs { Box::new((0..).map(big_endian).zip(keys.records())) };
+        buckets.push(Bucket { name: KEYS_BUCKET, pairs: Box::new(pairs) });
+    }
+    let file = File::new(buckets);
     values.is_laid_out.store(true, Ordering::Relaxed);
     let mut remaining_bytes = file.len_bytes();
     let mut digest = Context::new(&SHA256);
@@ -78,11 +88,16 @@ pub(crate) fn write(
 /// # Errors
 ///
 /// Fails if a value cannot be read from its file, or if writing to `out` fails.
-pub fn write_snapshot(state: &Snapshot, raft_term: u64, out: &mut dyn io::Write) -> io::Result<()> {
+pub fn write_snapshot(
+    state: &Snapshot,
+    keys: SavedKeys,
+    raft_term: u64,
+    out: &mut dyn io::Write,
+) -> io::Result<()> {
     let send = |chunk: SnapshotResponse| {
         out.write_all(&chunk.blob).map_err(|error| Error::Internal(error.to_string()))
     };
-    write(state, raft_term, read_offline(), send).map_err(io::Error::other)
+    write(state, keys, raft_term, read_offline(), send).map_err(io::Error::other)
 }
 
 fn read_offline() -> ReadValue {
@@ -328,7 +343,8 @@ mod tests {
         let all = Arc::new(MemoryBudget::default());
         let begin = |host: u8| {
             all.client(Some([10, 0, 0, host].into())).serve(|| {
-                stream(&pool, store.snapshot(), 1, Box::new(|_| unreachable!("it is in memory")))
+                let read: ReadValue = Box::new(|_| unreachable!("it is in memory"));
+                stream(&pool, store.snapshot(), SavedKeys::default(), 1, read)
             })
         };
         let held: Vec<_> = std::iter::from_fn(|| begin(1).ok()).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::znodes::HAS_ZNODES;
-use tenure_raft::{NodeId, TransferError};
+use tenure_raft::{Index, NodeId, TransferError};
 use tenure_runtime::TransferFailure;
 use tenure_service::activity::{Class, note};
 use tenure_store::Access;
@@ -209,10 +209,15 @@ impl MaintenanceService {
                 lost.len()
             ))
         })?;
+        // A key must not be saved without its write, so those of later entries are left out.
+        let last = Index(state.applied_index());
+        let keys = self.handle.service.member().inspect(move |replica| replica.saved_keys(last));
+        let keys = keys.await.map_err(|failure| to_status(failure.into()))?;
+        let keys = keys.expect("workers get a fork of the store");
         let values = self.handle.service.values().clone();
         let read = Box::new(move |value: &_| values.read(value));
         Ok(Response::new(
-            save::stream(self.handle.service.pool(), state, responder.raft_term, read)
+            save::stream(self.handle.service.pool(), state, keys, responder.raft_term, read)
                 .map_err(to_status)?,
         ))
     }

@@ -4,7 +4,7 @@ use tenure_backup::{
     Catalog, ContinuousBackup, ContinuousBackupError, Moment, Range, Target, Timeline,
 };
 use tenure_kv::Kv;
-use tenure_replica::Restore;
+use tenure_replica::{Restore, SavedKeys};
 use tenure_runtime::simulation::MemoryDisk;
 use tenure_store::Snapshot;
 use tenure_workload::Rule;
@@ -25,6 +25,7 @@ pub(super) struct View<'a> {
 /// The result of a restore.
 pub(crate) struct Restored {
     pub(crate) state: Snapshot,
+    pub(crate) keys: SavedKeys,
     pub(crate) term: u64,
     pub(super) moment: Moment,
     pub(super) state_hash: u64,
@@ -90,6 +91,7 @@ impl View<'_> {
         let head = head_of(&pairs);
         Ok(Restored {
             state,
+            keys: replay.state().saved_keys(),
             term: replay.last().term.0,
             moment,
             state_hash: store.state_hash().0,

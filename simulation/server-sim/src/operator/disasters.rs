@@ -244,7 +244,8 @@ impl RecoveryOperator {
             self.start_beside_backup(servers).await;
             let create = async |config: &Config| {
                 let state = restored.state.clone();
-                restore_replayed(config, state, Term(restored.term), Keep::default()).await
+                let keys = restored.keys.clone();
+                restore_replayed(config, state, keys, Term(restored.term), Keep::default()).await
             };
             self.restore_with(servers, create, ORIGINAL).await;
             self.expect(servers, None);

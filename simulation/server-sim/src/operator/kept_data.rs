@@ -9,9 +9,9 @@ use std::path::Path;
 use std::rc::Rc;
 
 use tenure_kv::Kv;
+use tenure_replica::State;
 use tenure_runtime::unstable::inherit::read_stopped;
 use tenure_runtime::{Host, Options};
-use tenure_store::Snapshot;
 use tenure_workload::{Client, Environment, Rule, put};
 
 use super::let_members_meet;
@@ -77,7 +77,7 @@ impl KeptData {
     }
 
     /// Returns the state at the end of the log of the current member of `server`.
-    pub(super) fn read_member(&self, server: &Server) -> Option<Snapshot> {
+    pub(super) fn read_member(&self, server: &Server) -> Option<State> {
         self.read(server, &Path::new(DATA_DIR).join("member"))
     }
 
@@ -88,17 +88,18 @@ impl KeptData {
     }
 
     /// Reads a copy of a member's directory on the operator's own machine.
-    fn read(&self, server: &Server, path: &Path) -> Option<Snapshot> {
+    fn read(&self, server: &Server, path: &Path) -> Option<State> {
         let machine = self.cluster.simulation.machine([10, 0, 3, 1]);
         let copy = server.machine.copy_directory(path);
         machine.replace_directory(Path::new(DATA_DIR).join("member"), &copy);
         let mut options = Options::new("copy", DATA_DIR, "").host(Host::simulated(&machine));
         options.imitates_next_release = true;
         let stopped = read_stopped(&options, Kv::default().salvaging().into()).ok()?;
-        Some(stopped.state.machine::<Kv>().salvaged().state)
+        Some(stopped.state)
     }
 }
 
-fn has_key(state: &Snapshot, key: &str) -> bool {
+fn has_key(state: &State, key: &str) -> bool {
+    let state = state.machine::<Kv>().salvaged().state;
     state.records().any(|(_, event)| event.kv.key == key.as_bytes())
 }

@@ -11,10 +11,11 @@ use std::rc::Rc;
 use std::slice::from_ref;
 use std::time::Duration;
 
+use tenure_kv::Kv;
+use tenure_replica::State;
 use tenure_replica::identity::Relation;
 use tenure_runtime::simulation::Crash;
 use tenure_server::{Config, RestoreOptions, ServeError};
-use tenure_store::Snapshot;
 use tenure_workload::{Client, Environment, RETRY_DELAY, Rule, TIMEOUT, get, put};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -289,8 +290,10 @@ impl RecoveryOperator {
     }
 }
 
-fn snapshot_file(state: &Snapshot) -> File {
+fn snapshot_file(state: &State) -> File {
     let mut file = tempfile::tempfile().expect("a temporary file");
-    tenure_etcd::write_snapshot(state, 1, &mut file).expect("all values can be read");
+    let store = state.machine::<Kv>().salvaged().state;
+    tenure_etcd::write_snapshot(&store, state.saved_keys(), 1, &mut file)
+        .expect("all values can be read");
     file
 }

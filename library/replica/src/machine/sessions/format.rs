@@ -33,19 +33,24 @@ const RECORD_BYTES: u64 = 72;
 
 /// The fields that the records of a table have.
 #[derive(Clone, Copy)]
-struct Layout {
+pub(super) struct Layout {
     has_time: bool,
     has_fingerprint: bool,
 }
 
 impl Layout {
-    fn new(limits: Option<SessionLimits>, level: LibraryLevel) -> Layout {
+    pub(super) fn new(limits: Option<SessionLimits>, level: LibraryLevel) -> Layout {
         let has_fingerprint = level >= LibraryLevel::FINGERPRINTS;
         Layout { has_time: has_fingerprint || limits.is_some(), has_fingerprint }
     }
 
     /// Writes the record of a key, or of a session in the form of a key.
-    fn write(self, key: &Key, output: Option<&[u8]>, out: &mut dyn Write) -> io::Result<()> {
+    pub(super) fn write(
+        self,
+        key: &Key,
+        output: Option<&[u8]>,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
         let head = [key.id.0 as u64, key.id.opened_at(), key.index.0, key.sequence];
         let details = [key.fingerprint, key.owner, key.retention_s.map(NonZeroU64::from)];
         let details = details.map(|number| number.map_or(0, NonZeroU64::get));
@@ -58,7 +63,7 @@ impl Layout {
         out.write_all(output.unwrap_or_default())
     }
 
-    fn read(self, input: &mut dyn Read) -> io::Result<Key> {
+    pub(super) fn read(self, input: &mut dyn Read) -> io::Result<Key> {
         let mut next = |is_present| if is_present { read_number(input) } else { Ok(0) };
         let random = next(true)?;
         let mut key = Key {

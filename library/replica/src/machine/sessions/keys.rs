@@ -15,7 +15,7 @@ use super::{KEY_BYTES, SessionId};
 /// can fill four fifths of the space, and never all of it (Choudhury and Hahne, "Dynamic Queue
 /// Length Thresholds for Shared-Memory Packet Switches", 1998).
 const SHARE_OF_FREE_SPACE: u64 = 4;
-const MICROS_PER_SECOND: u64 = 1_000_000;
+pub(super) const MICROS_PER_SECOND: u64 = 1_000_000;
 
 /// An idempotency key whose command was applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -107,8 +107,17 @@ impl Keys {
 
     /// Returns the keys whose entries follow `index`, oldest first.
     pub(super) fn after(&self, index: Index) -> Vector<Key> {
+        self.queue.skip(self.count_up_to(index))
+    }
+
+    /// Returns the keys of the entries up to `index`, oldest first.
+    pub(super) fn up_to(&self, index: Index) -> Vector<Key> {
+        self.queue.take(self.count_up_to(index))
+    }
+
+    fn count_up_to(&self, index: Index) -> usize {
         let found = self.queue.binary_search_by_key(&index, |key| key.index);
-        self.queue.skip(found.map_or_else(|next| next, |at| at + 1))
+        found.map_or_else(|next| next, |at| at + 1)
     }
 
     /// Whether `owner` may add a key, if all keys together may take `limit` by `measure`.

@@ -12,6 +12,7 @@
 
 mod format;
 mod keys;
+mod saved;
 mod table;
 
 use std::num::{NonZeroU32, NonZeroU64};
@@ -24,6 +25,7 @@ use tenure_codec::Codec;
 use tenure_raft::Index;
 
 pub use self::keys::KeyUsage;
+pub use self::saved::SavedKeys;
 pub(crate) use self::table::{Seen, SessionTable};
 use super::session_limits::{SessionLimits, micros};
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use tenure_raft::{ClusterTime, Index};
 
-use super::{KEY_BYTES, KeyLimits, Once, Seen, SessionId, SessionLimits, SessionTable};
+use super::{KEY_BYTES, KeyLimits, Once, SavedKeys, Seen, SessionId, SessionLimits, SessionTable};
 use crate::LibraryLevel;
 
 const LEVELS: [LibraryLevel; 2] = [LibraryLevel::FIRST, LibraryLevel::FINGERPRINTS];
@@ -180,4 +180,27 @@ proptest! {
         prop_assert_eq!(loaded.key_usage(), last.key_usage());
         prop_assert_eq!(&loaded, last);
     }
+}
+
+#[test]
+fn saved_keys_keep_their_outputs_and_the_rest_of_their_retention() {
+    let retention_s = NonZeroU32::new(100).expect("not zero");
+    let key_limits = Some(KeyLimits { retention_s, max_bytes: u64::MAX });
+    let keys = [1, 2, 3, 4].map(|hash| Once { key_limits, ..key(hash, 5, 6) });
+    let mut old = SessionTable::new(None);
+    for (once, number) in keys.iter().zip(0..) {
+        old.record(once, at(1000 + number, number * 60 * SECOND), Some("output".into()));
+    }
+    let records = SavedKeys::new(&old, Index(1002)).records();
+    let saved = SavedKeys::from_records(records).expect("they are valid");
+    let mut table = SessionTable::new(None);
+    saved.add_to(&mut table);
+    let is_known = |time_s| {
+        let now = at(saved.import_index().0 + 1, time_s * SECOND);
+        keys.map(|once| table.seen(&once, now) == Seen::Applied(Some(b"output")))
+    };
+    assert_eq!(is_known(39), [false, true, true, false]);
+    assert_eq!(is_known(40), [false, false, true, false]);
+    assert_eq!(is_known(100), [false; 4]);
+    assert!(SavedKeys::from_records([Bytes::from_static(&[0; 71])]).is_none());
 }

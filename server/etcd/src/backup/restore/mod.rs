@@ -17,6 +17,7 @@ use tenure_api::pb::mvccpb::KeyValue;
 use tenure_api::znodes::ZNODES_BUCKET;
 use tenure_bolt::{BoltError, read, read_with_offsets};
 use tenure_kv::{Import, Kv};
+use tenure_replica::SavedKeys;
 use tenure_store::checkpoint::{CheckpointError, Imported};
 use tenure_store::znodes::Tree;
 use tenure_store::{
@@ -24,7 +25,7 @@ use tenure_store::{
     ValueFile, ValueRef,
 };
 
-use crate::backup::save::{Lease, QUOTAS_BUCKET, Role, User};
+use crate::backup::save::{KEYS_BUCKET, Lease, QUOTAS_BUCKET, Role, User};
 
 /// Maximum revision after `--bump-revision`: half of the largest revision that a checkpoint may
 /// have.
@@ -88,6 +89,16 @@ pub enum RestoreError {
     Keys(CheckpointError),
 }
 
+/// The state with which a restored cluster begins.
+pub struct Restored {
+    /// The state machine, whose applied index is the [import index](SavedKeys::import_index).
+    pub machine: Kv,
+    /// The idempotency keys of its writes.
+    pub keys: SavedKeys,
+    /// The Raft term of the old cluster.
+    pub term: u64,
+}
+
 /// The large values that stay in a snapshot file, and are read on demand.
 #[derive(Debug)]
 struct LargeValues {
@@ -118,13 +129,13 @@ impl ValueFile for LargeValues {
     }
 }
 
-/// Reads a snapshot file. Returns its state, and the Raft term of the member that saved it.
+/// Reads a snapshot file.
 ///
 /// # Errors
 ///
 /// Fails if the file is unreadable or corrupt, if it lacks a required checksum, or if
 /// `bump_revision` is too large.
-pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), RestoreError> {
+pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<Restored, RestoreError> {
     if !options.skip_hash_check {
         verify_checksum(&file)?;
     }
@@ -144,11 +155,18 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), R
         }
     })?;
     let term = term.ok_or(RestoreError::Record { bucket: "meta" })?;
-    let jump_revision = !options.keep_revisions;
-    Ok((
-        load(file, options, Imported { tree, quotas, jump_revision, ..Imported::default() })?,
-        term,
-    ))
+    let mut records = Vec::new();
+    read(&file, KEYS_BUCKET, |_, record| records.push(record))?;
+    let keys =
+        SavedKeys::from_records(records).ok_or(RestoreError::Record { bucket: KEYS_BUCKET })?;
+    let rest = Imported {
+        tree,
+        quotas,
+        applied_index: keys.import_index().0,
+        jump_revision: !options.keep_revisions,
+        ..Imported::default()
+    };
+    Ok(Restored { machine: load(file, options, rest)?, keys, term })
 }
 
 /// Reads the state, including the alarms, from the database of an etcd member. `applied_index` is

@@ -19,8 +19,14 @@ fn saved(store: &Store) -> File {
         io::Write::write_all(&mut file, &chunk.blob).expect("it is written");
         Ok(())
     };
-    write(&store.snapshot(), 1, Box::new(|_| unreachable!("all values are in memory")), append)
-        .expect("it is written");
+    write(
+        &store.snapshot(),
+        SavedKeys::default(),
+        1,
+        Box::new(|_| unreachable!("all values are in memory")),
+        append,
+    )
+    .expect("it is written");
     file
 }
 
@@ -30,7 +36,7 @@ fn assert_imported_alike(store: &Store) {
         [(false, false), (false, true), (true, false), (true, true)]
     {
         let options = RestoreOptions { keep_revisions, keep_leases, ..RestoreOptions::default() };
-        let (from_file, _) = read_snapshot(saved(store), options).expect("it is restored");
+        let from_file = read_snapshot(saved(store), options).expect("it is restored").machine;
         let import = Import::from_state(&store.snapshot(), keep_revisions).expect("valid znodes");
         let direct = import.into_machine(keep_leases).expect("it is imported");
         assert_eq!(direct.store().state_hash(), from_file.store().state_hash(), "{options:?}");
@@ -40,7 +46,7 @@ fn assert_imported_alike(store: &Store) {
 fn saved_and_restored(store: &Store) -> Store {
     assert_imported_alike(store);
     let options = RestoreOptions { keep_revisions: true, ..RestoreOptions::default() };
-    read_snapshot(saved(store), options).expect("it is restored").0.store().clone()
+    read_snapshot(saved(store), options).expect("it is restored").machine.store().clone()
 }
 
 fn apply(store: &mut Store, command: &Command) -> Result<(), Rejection> {
@@ -136,7 +142,7 @@ fn restored_revision_and_zxid_derive_from_the_new_term() {
     let begun = |store: &Store, bump_revision, term| {
         let options = RestoreOptions { bump_revision, ..RestoreOptions::default() };
         let mut store =
-            read_snapshot(saved(store), options).expect("it is restored").0.store().clone();
+            read_snapshot(saved(store), options).expect("it is restored").machine.store().clone();
         store.set_term(term);
         // Only the first term counts.
         store.set_term(term + 1);
@@ -207,7 +213,7 @@ fn keep_leases_does_not_renew_a_lease_that_an_earlier_recovery_has_fenced() {
 
     let options = RestoreOptions { keep_leases: true, ..RestoreOptions::default() };
     let restored =
-        read_snapshot(saved(&store), options).expect("it is restored").0.store().snapshot();
+        read_snapshot(saved(&store), options).expect("it is restored").machine.store().snapshot();
     let leases: Vec<_> = restored.leases().map(|lease| (lease.id, lease.is_fenced())).collect();
     assert_eq!(leases, [(7, true), (8, false)]);
 }
