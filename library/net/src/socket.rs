@@ -206,9 +206,14 @@ impl fmt::Display for SocketListener {
     }
 }
 
-/// Binds a TCP listener, which accepts both address families if `address` is a wildcard.
+/// Binds a TCP listener, which accepts both address families if `address` is a wildcard. The
+/// IPv4-mapped wildcard, `::ffff:0.0.0.0`, accepts only IPv4.
 fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
-    if !address.ip().to_canonical().is_unspecified() {
+    if address.ip() == Ipv4Addr::UNSPECIFIED.to_ipv6_mapped() {
+        let ipv4 = (Ipv4Addr::UNSPECIFIED, address.port()).into();
+        return bind(TcpSocket::new_v4()?, ipv4, reuse_port);
+    }
+    if !address.ip().is_unspecified() {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         return bind(socket, address, reuse_port);
     }

@@ -88,6 +88,8 @@ pub struct TlsProtocol {
     pub tls13: bool,
     /// The names of the enabled TLS 1.2 cipher suites. An empty list enables all supported suites.
     pub cipher_suites: Vec<String>,
+    /// The same for TLS 1.3.
+    pub tls13_cipher_suites: Vec<String>,
     /// Whether to accept only certificates that webpki accepts; true by default. Otherwise an
     /// unaudited fallback also accepts the certificates that Go accepts, such as X.509 v1.
     pub strict_certificates: bool,
@@ -132,6 +134,7 @@ impl Default for TlsProtocol {
             tls12: true,
             tls13: true,
             cipher_suites: Vec::new(),
+            tls13_cipher_suites: Vec::new(),
             strict_certificates: true,
             java_certificate_rules: false,
             option_names: &TlsOptionNames::DEFAULT,

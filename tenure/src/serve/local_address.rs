@@ -14,7 +14,9 @@ pub(super) fn host(gates: Option<&str>, advertised: &[Url]) -> Result<Host, Conf
         return Ok(Host::default());
     }
     let mut addresses = advertised.iter().filter_map(|url| url.host().parse::<IpAddr>().ok());
-    match addresses.find(|address| !address.is_loopback() && !address.is_unspecified()) {
+    match addresses
+        .find(|address| !address.is_loopback() && !address.to_canonical().is_unspecified())
+    {
         Some(address) if tenure_net::tcp::is_local(address) => {
             Ok(Host::default().with_local_address(address))
         }

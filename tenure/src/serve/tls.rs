@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use tenure_net::Url;
 use tenure_net::tls::HostRules;
 use tenure_server::{Config, TlsProtocol, TlsSettings};
+use tenure_zookeeper::site::TLS13_SUITES;
 
 use super::config_file::EXACT_ITEM;
 
@@ -105,6 +106,9 @@ pub(crate) struct TlsArguments {
     /// TLS 1.2 cipher suites, by their Go names, separated by commas [default: all secure suites]
     #[arg(long, value_name = "SUITES", default_value = "", hide_default_value = true)]
     cipher_suites: String,
+    /// TLS 1.3 cipher suites, separated by commas [default: all three]
+    #[arg(long, value_name = "SUITES", value_delimiter = ',', value_parser = TLS13_SUITES)]
+    tls13_cipher_suites: Vec<String>,
     /// Minimum TLS version: TLS1.2 or TLS1.3 [default: TLS1.2]
     #[arg(long, value_name = "VERSION", default_value = "", hide_default_value = true)]
     tls_min_version: String,
@@ -214,6 +218,7 @@ impl TlsArguments {
         protocol.tls12 = oldest != "TLS1.3";
         protocol.tls13 = newest != "TLS1.2";
         protocol.cipher_suites = names(&self.cipher_suites);
+        protocol.tls13_cipher_suites.clone_from(&self.tls13_cipher_suites);
         protocol.strict_certificates = self.strict_certificates;
         protocol.java_certificate_rules = self.java_certificate_rules;
         protocol

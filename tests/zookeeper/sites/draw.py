@@ -64,6 +64,8 @@ class Site:
         if self.chance(0.05):
             _, self.loss, value = self.random.choice([it for it in LOSSES if it[0] <= self.branch])
             self.config[self.loss] = value
+        if self.chance(0.25):
+            self.properties["java.net.preferIPv4Stack"] = "true"
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability

@@ -27,7 +27,7 @@ LISTENING = "0A"
 
 
 def listeners(pid: int) -> dict[int, str]:
-    """Returns the host of each TCP port at which a process listens. The wildcard is `*`."""
+    """Returns the host of each TCP port at which a process listens. `::` accepts IPv4 too."""
     sockets = set()
     for descriptor in Path(f"/proc/{pid}/fd").iterdir():
         with contextlib.suppress(FileNotFoundError):
@@ -41,7 +41,7 @@ def listeners(pid: int) -> dict[int, str]:
                 words = (struct.pack("=I", int(it, 16)) for it in re.findall(".{8}", digits))
                 host = ipaddress.ip_address(b"".join(words))
                 host = getattr(host, "ipv4_mapped", None) or host
-                found[int(port, 16)] = "*" if host.is_unspecified else str(host)
+                found[int(port, 16)] = str(host)
     return found
 
 
@@ -112,6 +112,7 @@ def clients(site: Site, server: Any, pki: Pki) -> dict[str, object]:
     for port, address in encrypted.items():
         attempts |= {f"{port} {name}": (address, pki.context(name)) for name in names}
         attempts[f"{port} 1.2"] = (address, pki.context(usual, ssl.TLSVersion.TLSv1_2))
+        attempts[f"{port} 1.3"] = (address, pki.context(usual, ssl.TLSVersion.TLSv1_3))
         other_suite = pki.context(usual, ssl.TLSVersion.TLSv1_2)
         other_suite.set_ciphers("ECDHE-ECDSA-AES256-GCM-SHA384")
         attempts[f"{port} suite"] = (address, other_suite)

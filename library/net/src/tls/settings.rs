@@ -108,22 +108,28 @@ impl TlsProtocol {
                 .iter()
                 .any(|it| name.trim_end_matches("_SHA256") == name_of(it.suite()))
         };
-        self.cipher_suites.iter().map(String::as_str).filter(|name| !is_supported(name)).collect()
+        let names = self.cipher_suites.iter().chain(&self.tls13_cipher_suites);
+        names.map(String::as_str).filter(|name| !is_supported(name)).collect()
     }
 
-    /// Returns the crypto provider, restricted to the configured cipher suites. As in Go, that list
-    /// applies only to TLS 1.2. Fails if TLS 1.2 is enabled and none of its listed suites is
-    /// supported.
+    /// Returns the crypto provider, restricted to the configured cipher suites. Fails if a version
+    /// is enabled and none of its listed suites is supported.
     pub(super) fn provider(&self) -> Result<CryptoProvider, TlsError> {
         let mut provider = tenure_tls::provider();
-        if self.cipher_suites.is_empty() {
-            return Ok(provider);
-        }
         let is_tls13 = |suite: CipherSuite| format!("{suite:?}").starts_with("TLS13_");
         let is_listed = |suite: CipherSuite| {
-            self.cipher_suites.iter().any(|name| name.trim_end_matches("_SHA256") == name_of(suite))
+            let names =
+                if is_tls13(suite) { &self.tls13_cipher_suites } else { &self.cipher_suites };
+            names.is_empty()
+                || names.iter().any(|it| it.trim_end_matches("_SHA256") == name_of(suite))
         };
-        provider.cipher_suites.retain(|suite| is_tls13(suite.suite()) || is_listed(suite.suite()));
+        provider.cipher_suites.retain(|suite| is_listed(suite.suite()));
+        if !provider.cipher_suites.iter().any(|suite| is_tls13(suite.suite())) && self.tls13 {
+            return Err(TlsError::from_setting(
+                "the cipher suites of TLS 1.3",
+                "none is supported",
+            ));
+        }
         if provider.cipher_suites.iter().all(|suite| is_tls13(suite.suite())) && self.tls12 {
             let names: Vec<String> = aws_lc_rs::ALL_CIPHER_SUITES
                 .iter()

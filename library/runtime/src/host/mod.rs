@@ -169,7 +169,7 @@ impl Host {
     pub(crate) async fn occupies(&self, bound: &Url, listed: &Url) -> bool {
         let Ok(ip) = listed.host().parse::<IpAddr>() else { return false };
         let Some(port) = listed.port() else { return false };
-        if ip.to_canonical().is_loopback() || ip.is_unspecified() {
+        if ip.to_canonical().is_loopback() || ip.to_canonical().is_unspecified() {
             return false;
         }
         if !self.has_real_network() {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub use self::convert::{Conversion, ConvertedFile, Target};
+pub use self::convert::{Conversion, ConvertedFile, TLS13_SUITES, Target};
 pub use self::ensemble::{Ensemble, Server};
 pub use self::version::Version;
 

@@ -10,7 +10,9 @@ use crate::site::{SiteError, Version, ZooCfg, error_at, read_myid, running};
 /// The distance between the ports of members that share a host.
 const PORT_STEP: u16 = 10;
 const LOOPBACK: &str = "127.0.0.1";
+/// As in Java, a member that listens at this address accepts IPv6 too.
 const WILDCARD: &str = "0.0.0.0";
+const IPV4_WILDCARD: &str = "[::ffff:0.0.0.0]";
 
 /// A server's place in its ensemble, and its addresses for clients.
 pub(super) struct Place {
@@ -223,14 +225,13 @@ impl Converter<'_> {
         Ok(())
     }
 
-    /// Checks that the wildcard addresses mean the same as in ZooKeeper: IPv4 and IPv6.
+    /// Restricts the wildcard addresses to IPv4, if the JVM has no IPv6.
     pub(super) fn wildcards(&mut self) {
-        let name = "-Djava.net.preferIPv4Stack";
-        let is_wild = |(key, urls): &(&str, String)| {
-            key.starts_with("listen-") && urls.contains(&format!("//{WILDCARD}:"))
-        };
-        if self.settings.take_bool(name) && self.out.keys.iter().any(is_wild) {
-            self.lose(name, "the ports that are open at all addresses would accept IPv6 too");
+        if self.settings.take_bool("-Djava.net.preferIPv4Stack") {
+            for (_, urls) in self.out.keys.iter_mut().filter(|(key, _)| key.starts_with("listen-"))
+            {
+                *urls = urls.replace(&format!("//{WILDCARD}:"), &format!("//{IPV4_WILDCARD}:"));
+            }
         }
     }
 }

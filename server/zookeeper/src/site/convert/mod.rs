@@ -15,6 +15,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use self::addresses::Place;
+pub use self::protocols::TLS13_SUITES;
 use super::settings::Settings;
 use super::{SiteError, Version, ZooCfg, error_at};
 use crate::options::Options;

@@ -1,10 +1,9 @@
 //! Translates the versions and cipher suites of TLS. A member has one choice for all its ports.
-//!
-//! Old releases lack TLS 1.3 by default. That is not carried over, since it protects nothing.
 
 use super::Converter;
 
-const TLS13_SUITES: [&str; 3] =
+/// The names of the cipher suites of TLS 1.3.
+pub const TLS13_SUITES: [&str; 3] =
     ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
 /// The protocols and suites that a port of ZooKeeper accepts, as far as a member supports them.
@@ -13,6 +12,8 @@ pub(super) struct Offer {
     tls13: bool,
     /// The suites for TLS 1.2, sorted; `None` for all.
     suites: Option<Vec<String>>,
+    /// The suites for TLS 1.3; empty for all.
+    tls13_suites: Vec<String>,
     /// The name of the last setting that restricts the port.
     setting: String,
 }
@@ -30,7 +31,13 @@ impl Converter<'_> {
         prefix: &str,
         first_with_range: (u8, u8),
     ) -> Result<Offer, String> {
-        let mut offer = Offer { tls12: true, tls13: true, suites: None, setting: String::new() };
+        let mut offer = Offer {
+            tls12: true,
+            tls13: true,
+            suites: None,
+            tls13_suites: Vec::new(),
+            setting: String::new(),
+        };
         let [protocol, enabled, suites] =
             ["protocol", "enabledProtocols", "ciphersuites"].map(|it| format!("{prefix}.{it}"));
         let chosen = self.settings.take(&protocol);
@@ -49,6 +56,13 @@ impl Converter<'_> {
                  that version, the member refuses TLS 1.2"
             ));
             offer.setting = protocol;
+        } else if !is_newest {
+            offer.tls13 = false;
+            self.note(format!(
+                "like this release with {protocol}=TLSv1.2, its default before 3.9.2, the member \
+                 has no TLS 1.3; remove tls-max-version to allow it"
+            ));
+            offer.setting = protocol;
         }
         if let Some(list) = self.settings.take_text(&suites) {
             let (newer, older): (Vec<_>, Vec<_>) = list
@@ -61,9 +75,7 @@ impl Converter<'_> {
             missing.extend(others);
             offer.tls12 &= !older.is_empty();
             offer.tls13 &= !newer.is_empty();
-            if offer.tls13 && newer.len() < TLS13_SUITES.len() {
-                self.note(format!("{suites}: a member offers all three suites of TLS 1.3"));
-            }
+            offer.tls13_suites = newer;
             offer.suites = Some(older);
             offer.setting = suites;
         }
@@ -95,6 +107,8 @@ impl Converter<'_> {
         }
         if !offer.tls13 {
             self.set("tls-max-version", "TLS1.2");
+        } else if !offer.tls13_suites.is_empty() {
+            self.set("tls13-cipher-suites", offer.tls13_suites.join(","));
         }
         if !offer.tls12 {
             self.set("tls-min-version", "TLS1.3");

@@ -226,7 +226,6 @@ fn each_loss_needs_a_flag_with_its_name() {
         site.target.accepted_losses = vec![name.to_owned()];
         assert_eq!(site.gives(&[]).dropped[0].0, name);
     }
-    Site::new(PAIR).property("java.net.preferIPv4Stack", "true").is_refused("IPv6");
     let off = "ssl.crl=true\nquorum.auth.serverRequireSasl=false\nmaxCnxns=0";
     assert!(Site::new(&format!("{PAIR}{off}")).gives(&[]).dropped.is_empty());
 }
@@ -336,6 +335,15 @@ fn versions_and_suites_of_tls_are_carried_over() {
     let suites = format!("ssl.ciphersuites={gcm},TLS_RSA_WITH_AES_128_CBC_SHA");
     site(&suites).gives(&[("cipher-suites", gcm), ("tls-max-version", "TLS1.2")]);
     site("ssl.ciphersuites=TLS_RSA_WITH_AES_128_CBC_SHA").is_refused("ssl.ciphersuites allows");
+    site("").version("3.8.4").gives(&[("tls-max-version", "TLS1.2")]);
+    let newer = "TLS_AES_256_GCM_SHA384";
+    site(&format!("ssl.ciphersuites={newer}")).gives(&[("tls13-cipher-suites", newer)]);
+}
+
+#[test]
+fn a_jvm_without_ipv6_gives_a_member_that_listens_only_at_ipv4() {
+    let site = Site::new("clientPort=2181").property("java.net.preferIPv4Stack", "true");
+    site.gives(&[("listen-zookeeper-urls", "tcp://[::ffff:0.0.0.0]:2181")]);
 }
 
 #[test]
