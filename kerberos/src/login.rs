@@ -10,7 +10,7 @@ use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL};
 /// The first byte of a client's first token (RFC 2743 §3.1).
 const INITIAL_TOKEN_TAG: u8 = 0x60;
 /// The bit of the security layer "none".
-const NO_SECURITY_LAYER: u8 = 1;
+pub(crate) const NO_SECURITY_LAYER: u8 = 1;
 /// The server's offer: no security layer, and a buffer of 65,536 bytes.
 const OFFER: [u8; 4] = [NO_SECURITY_LAYER, 1, 0, 0];
 
@@ -67,7 +67,7 @@ impl Service {
     }
 }
 
-fn parse_name(text: &str) -> Result<Name, Error> {
+pub(crate) fn parse_name(text: &str) -> Result<Name, Error> {
     Name::new(text.as_bytes(), Some(GSS_NT_KRB5_PRINCIPAL))?.canonicalize(Some(GSS_MECH_KRB5))
 }
 

@@ -11,8 +11,12 @@
 //!          | "refused" message        the credentials are bad
 //!          | "failed" message         another attempt may succeed
 //! ```
+//!
+//! `tenure zk migrate` starts `tenure-kerberos --log-in PRINCIPAL`, which then acts as a client. It
+//! prints responses of the same form, and reads `base64(token)` after each `continue`.
 #![forbid(unsafe_code)]
 
+mod client;
 mod login;
 
 use std::collections::BTreeMap;
@@ -29,14 +33,15 @@ const MAX_LOGINS: usize = 4096;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let principal = match &arguments[..] {
-        [principal] if !principal.starts_with('-') => principal,
+    let result = match &arguments[..] {
+        [principal] if !principal.starts_with('-') => serve(principal),
+        [flag, principal] if flag == "--log-in" => log_in(principal),
         _ => {
             eprintln!("`tenure serve` starts this program if its JAAS file asks for Kerberos");
             return ExitCode::from(2);
         }
     };
-    match serve(principal) {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("tenure-kerberos: {error}");
@@ -72,6 +77,21 @@ fn serve(principal: &str) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Logs in to a member, whose tokens are relayed through standard input and output.
+fn log_in(principal: &str) -> io::Result<()> {
+    let exchange = |token: &[u8]| {
+        writeln!(io::stdout(), "continue {}", BASE64_STANDARD.encode(token))?;
+        let mut line = String::new();
+        io::stdin().read_line(&mut line)?;
+        BASE64_STANDARD.decode(line.trim_end()).map_err(io::Error::other)
+    };
+    let transient = |error: io::Error| Failure::Transient(error.to_string());
+    match client::log_in(principal, |token| exchange(token).map_err(transient)) {
+        Ok(()) => writeln!(io::stdout(), "done "),
+        Err(failure) => writeln!(io::stdout(), "{}", describe(&failure)),
+    }
 }
 
 fn parse(line: &str) -> Option<(bool, u64, Vec<u8>)> {
