@@ -1,6 +1,7 @@
 //! Binds the addresses on which a member listens for clients.
 
 use std::io;
+use std::num::NonZeroI16;
 use std::sync::Arc;
 
 use tenure_etcd::Scope;
@@ -62,7 +63,8 @@ pub(crate) async fn for_zookeeper(
     tls: Option<Arc<Tls>>,
 ) -> Result<Ports, ListenError> {
     let Some(address) = &config.listen_zookeeper_import_url else {
-        let clients = for_zookeeper_clients(config, tls.as_ref()).await?;
+        let clients =
+            for_zookeeper_clients(config, &config.listen_zookeeper_urls, tls.as_ref()).await?;
         let admin = for_admin_server(config, tls.as_ref()).await?;
         return Ok(Ports::Open(Listeners { clients, admin }));
     };
@@ -82,11 +84,15 @@ pub(crate) async fn for_zookeeper(
         bound.await.err().filter(|error| !error.is_in_use()).map_or(Ok(()), Err)?;
     }
     let config = Arc::new(config.clone());
-    let bind: Bind = Box::new(move || {
+    let bind: Bind = Box::new(move |port_offset| {
         let config = config.clone();
         let tls = tls.clone();
         Box::pin(async move {
-            let clients = for_zookeeper_clients(&config, tls.as_ref()).await;
+            if let Some(offset) = port_offset {
+                return for_rehearsal(&config, offset, tls.as_ref()).await;
+            }
+            let clients =
+                for_zookeeper_clients(&config, &config.listen_zookeeper_urls, tls.as_ref()).await;
             let clients = clients.map_err(|error| error.to_string())?;
             // The sessions' timeouts are running, so the clients cannot wait for this port.
             let admin = for_admin_server(&config, tls.as_ref()).await;
@@ -97,14 +103,33 @@ pub(crate) async fn for_zookeeper(
     Ok(Ports::AfterImport { import, bind })
 }
 
+/// Binds the addresses of ZooKeeper's clients at other ports.
+async fn for_rehearsal(
+    config: &Config,
+    offset: NonZeroI16,
+    tls: Option<&Arc<Tls>>,
+) -> Result<Listeners, String> {
+    let usual = &config.listen_zookeeper_urls;
+    let moved =
+        usual.iter().map(|it| it.with_port_offset(offset)).collect::<Result<Vec<_>, _>>()?;
+    let is_usual = |it: &&Address| usual.iter().any(|own| own.url().port() == it.url().port());
+    if let Some(address) = moved.iter().find(is_usual) {
+        return Err(format!("a rehearsal must not serve the real clients at {address}"));
+    }
+    let clients = for_zookeeper_clients(config, &moved, tls).await;
+    let explain = |ListenError { url, source, .. }| format!("cannot rehearse at {url}: {source}");
+    Ok(Listeners { clients: clients.map_err(explain)?, admin: Vec::new() })
+}
+
 async fn for_zookeeper_clients(
     config: &Config,
+    addresses: &[Address],
     tls: Option<&Arc<Tls>>,
 ) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
-    for address in &config.listen_zookeeper_urls {
+    for address in addresses {
         let url = address.url();
-        let has_both = has_both_schemes(url, config.listen_zookeeper_urls.iter().map(Address::url));
+        let has_both = has_both_schemes(url, addresses.iter().map(Address::url));
         if url.is_encrypted() || !has_both {
             let mut listener =
                 open(config, url, tls, "ZooKeeper's clients", "listen-zookeeper-urls")

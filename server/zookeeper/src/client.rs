@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use tenure_net::socket;
 use tenure_net::tls::{self, Stream, Tls};
+use tenure_runtime::Host;
 use tenure_store::znodes::{AclEntry, Code, ImportStep, Kind, Node, Stat, perms};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -56,12 +57,17 @@ pub(crate) struct Inspection {
 }
 
 /// Sends a four-letter word to a server, and returns the start of its response.
-pub(crate) async fn ask(address: &Address, tls: &Tls, word: [u8; 4]) -> io::Result<String> {
+pub(crate) async fn ask(
+    host: &Host,
+    address: &Address,
+    tls: &Tls,
+    word: [u8; 4],
+) -> io::Result<String> {
     const MAX_BYTES: u64 = 4 << 10;
     let ask = async {
-        socket::prefetch(std::slice::from_ref(address.url())).await;
+        prefetch(host, address).await;
         let mut stream =
-            tls::connect(address.url(), socket::connect(address.url()).await?, tls).await?;
+            tls::connect(address.url(), host.connect(address.url()).await?, tls).await?;
         stream.write_all(&word).await?;
         stream.flush().await?;
         let mut text = String::new();
@@ -72,6 +78,13 @@ pub(crate) async fn ask(address: &Address, tls: &Tls, word: [u8; 4]) -> io::Resu
     timeout(TIMEOUT, ask).await?
 }
 
+/// Resolves the name in `address`, for as long as that takes.
+async fn prefetch(host: &Host, address: &Address) {
+    if !host.is_simulated() {
+        socket::prefetch(std::slice::from_ref(address.url())).await;
+    }
+}
+
 impl Client {
     /// Opens a session at the first of these servers that accepts the handshake.
     ///
@@ -79,10 +92,23 @@ impl Client {
     ///
     /// Fails if none of the servers accepts it. The error has the reason for each address.
     pub async fn connect(addresses: &[Address], tls: &Tls) -> Result<Client, ClientError> {
+        Client::connect_from(&Host::default(), addresses, tls).await
+    }
+
+    /// Like [`Client::connect`], from a host that may be simulated.
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`Client::connect`] does.
+    pub async fn connect_from(
+        host: &Host,
+        addresses: &[Address],
+        tls: &Tls,
+    ) -> Result<Client, ClientError> {
         let mut errors = Vec::new();
         for address in addresses {
-            socket::prefetch(std::slice::from_ref(address.url())).await;
-            match timeout(TIMEOUT, Client::open(address, tls))
+            prefetch(host, address).await;
+            match timeout(TIMEOUT, Client::open(host, address, tls))
                 .await
                 .unwrap_or_else(|elapsed| Err(elapsed.into()))
             {
@@ -93,8 +119,8 @@ impl Client {
         Err(io::Error::other(format!("cannot connect to {}", errors.join("; "))).into())
     }
 
-    async fn open(address: &Address, tls: &Tls) -> io::Result<Client> {
-        let socket = socket::connect(address.url()).await?;
+    async fn open(host: &Host, address: &Address, tls: &Tls) -> io::Result<Client> {
+        let socket = host.connect(address.url()).await?;
         let stream = tls::connect(address.url(), socket, tls).await?;
         let mut client = Client { stream, address: address.clone(), session: 0 };
         let handshake = |out: &mut Vec<u8>| {
@@ -206,6 +232,11 @@ impl Client {
             put_bytes(credentials.as_bytes(), out);
         };
         self.call(opcode::AUTH, &put, |_| Some(())).await
+    }
+
+    /// Sends a token of a SASL login, and returns the server's.
+    pub(crate) async fn sasl(&mut self, token: &[u8]) -> Result<Option<Bytes>, ClientError> {
+        self.call(opcode::SASL, &|out| put_bytes(token, out), Reader::nullable).await
     }
 
     /// Returns the names of a znode's children, in ascending order.

@@ -29,7 +29,7 @@ pub use kerberos::{Kerberos, KerberosError, Keytab, NameRules, ShortNames};
 pub use options::{Address, ClientAuth, DEFAULT_WORDS, Options, super_digest, x509_subject};
 pub use permission::Permission;
 pub use server::{Bind, Listeners, Ports, WORDS, advertise, serve};
-pub use tenure_store::znodes::{Code, Scheme, Stat, is_own_session, is_valid_path};
+pub use tenure_store::znodes::{Code, Rehearsal, Scheme, Stat, is_own_session, is_valid_path};
 
 /// Decodes a request from arbitrary bytes, for the fuzzer. Returns `None` if the frame has no
 /// complete header.

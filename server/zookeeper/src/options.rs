@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroI16;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -19,6 +20,20 @@ impl Address {
     /// Returns the address as an `http` or `https` URL, which is the form that listeners take.
     pub fn url(&self) -> &Url {
         &self.0
+    }
+
+    /// Returns the address with `offset` added to its port.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no such port.
+    pub fn with_port_offset(&self, offset: NonZeroI16) -> Result<Address, String> {
+        let port = self.0.port().and_then(|port| port.checked_add_signed(offset.get()));
+        let text = self.to_string();
+        match (text.rsplit_once(':'), port) {
+            (Some((host, _)), Some(port @ 1..)) => format!("{host}:{port}").parse(),
+            _ => Err(format!("{self} has no port at the offset {offset}")),
+        }
     }
 }
 

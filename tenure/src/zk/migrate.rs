@@ -1,20 +1,20 @@
 //! `tenure zk migrate`: takes over from a running ZooKeeper ensemble, with its sessions.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroI16;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
-use tenure_net::tls::Tls;
+use tenure_server::Host;
 use tenure_zookeeper::import::{
-    Database, Migration, Outcome, Risks, ServerFiles, check_members, settle,
+    Ahead, Database, INTERRUPTED, Importer, Members, Migration, Outcome, Plan, Risks, ServerFiles,
+    Source, Step, Verdict,
 };
 use tenure_zookeeper::site::{Ensemble, ZooCfg};
-use tenure_zookeeper::{Address, Client, is_own_session};
+use tenure_zookeeper::{Address, Client, Rehearsal};
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
 
 use super::ZkArguments;
 use super::script::{Shell, Signals};
@@ -24,15 +24,15 @@ use crate::{stderr, stdout};
 const HAND_OVER_TIME: Duration = Duration::from_millis(500);
 /// The longest time for which the Java client sleeps between two attempts to reconnect.
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
-/// The time after the hand-over within which each address must serve a client.
-const SERVICE_TIMEOUT: Duration = Duration::from_secs(15);
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
+const UNCHANGED: &str = "nothing has been changed";
 const MAY_RESTART: &str = "the import is undone; ZooKeeper can be started again";
 const HAS_TAKEN_OVER: &str = "the cluster has taken over; do NOT start ZooKeeper";
+const UNKNOWN: &str = "do NOT start ZooKeeper until `tenure zk abort` has succeeded";
 
 /// The arguments of `tenure zk migrate`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct MigrateArguments {
     /// The dataDir of each of a quorum of ZooKeeper's voters, or copies of them
     #[arg(value_name = "DIR", required = true)]
@@ -44,13 +44,13 @@ pub(super) struct MigrateArguments {
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// A shell command that stops all of ZooKeeper's servers. It runs once the tree has been
-    /// verified and imported ahead
+    /// verified, rehearsed and imported ahead
     #[arg(long, value_name = "COMMAND")]
-    #[arg(required_unless_present_any = ["dry_run", "assume_current"])]
+    #[arg(required_unless_present_any = ["dry_run", "rehearse", "assume_current"])]
     cutover_command: Option<String>,
     /// Take over from a ZooKeeper that has stopped already. Nothing then shows whether a DIR is an
     /// old copy, which would lose the last writes
-    #[arg(long, conflicts_with_all = ["dry_run", "cutover_command"])]
+    #[arg(long, conflicts_with_all = ["dry_run", "rehearse", "cutover_command"])]
     assume_current: bool,
     /// A shell command that brings the copies among the directories up to date. It runs before and
     /// after the cutover command
@@ -73,6 +73,21 @@ pub(super) struct MigrateArguments {
     /// with the shortest session timeout
     #[arg(long)]
     dry_run: bool,
+    /// Only rehearse, and serve a copy of the tree at the rehearsal's ports until interrupted. The
+    /// copy is then thrown away
+    #[arg(long, conflicts_with_all = ["dry_run", "cutover_command", "skip_rehearsal"])]
+    rehearse: bool,
+    /// The distance of the rehearsal's ports from ZooKeeper's client ports
+    #[arg(long, value_name = "NUMBER", default_value = "10000", allow_negative_numbers = true)]
+    rehearsal_port_offset: NonZeroI16,
+    /// The keytab with which the rehearsal logs in, if the members accept Kerberos [default: the
+    /// tickets from kinit]
+    #[arg(long, value_name = "FILE")]
+    keytab: Option<PathBuf>,
+    /// Stop ZooKeeper without having logged in at each member. One that cannot serve is then
+    /// noticed only after the hand-over
+    #[arg(long)]
+    skip_rehearsal: bool,
 }
 
 impl MigrateArguments {
@@ -97,16 +112,43 @@ impl MigrateArguments {
     }
 }
 
-/// One run of the command.
-struct Run<'a> {
+/// The running ensemble, and the operator's commands for it.
+struct Site<'a> {
     connection: &'a ZkArguments,
     arguments: &'a MigrateArguments,
-    tls: Arc<Tls>,
+    ensemble: Ensemble,
     shell: Shell,
     /// ZooKeeper's client addresses. Once it has been examined, only those that have served.
     addresses: Vec<Address>,
+    /// The proved tree. It is absent while another thread reads the log.
+    migration: Option<Migration>,
     /// The duration of the last copy command.
     copy_time: Duration,
+    /// The time at which the cutover command has begun, and its duration.
+    cutover: Option<(Instant, Duration)>,
+    /// Whether a rehearsal has been left open for the operator's clients.
+    is_rehearsal_open: bool,
+    obstacles: Obstacles,
+}
+
+/// The reasons that have been printed for not knowing the outcome.
+#[derive(Default)]
+struct Obstacles(BTreeSet<String>);
+
+impl Obstacles {
+    fn print_once(&mut self, why: &str) {
+        if self.0.insert(why.to_owned()) {
+            stderr::print_line(&format!("Waiting to learn which system may run: {why}"));
+        }
+    }
+}
+
+fn members(connection: &ZkArguments) -> anyhow::Result<Members> {
+    Ok(Members {
+        import_ports: connection.servers(),
+        host: Host::default(),
+        tls: connection.tls()?,
+    })
 }
 
 /// Runs the migration.
@@ -115,62 +157,125 @@ pub(super) async fn run(
     arguments: &MigrateArguments,
 ) -> anyhow::Result<()> {
     let ensemble = ZooCfg::read(&arguments.config)?.ensemble()?;
-    let addresses = arguments.client_addresses(&ensemble)?;
-    let (tls, shell) = (connection.tls()?, Shell::default());
-    let mut run = Run { connection, arguments, tls, shell, addresses, copy_time: Duration::ZERO };
-    let mut signals = Signals::catch()?;
-
-    // An earlier run may have left a hand-over that has yet to be committed.
-    check_members(&connection.servers(), &run.tls).await.map_err(anyhow::Error::msg)?;
-    ensure!(await_outcome(connection, &mut signals).await? == Outcome::Aborted, HAS_TAKEN_OVER);
-    let prepared = signals.interrupt(run.prepare(ensemble)).await;
-    run.shell.end().await?;
-    let (mut migration, mut client) = prepared.context("nothing has been changed")?;
-    if arguments.dry_run {
-        client.close().await;
-        return rehearse(&mut migration, run.copy_time);
-    }
-
-    stdout::print_line("imported the tree ahead; cutting over");
-    let started = Instant::now();
-    let imported = signals.interrupt(run.cut_over(migration, &mut client)).await;
-    let (migration, stop_time) = match imported {
-        Ok(imported) => imported,
-        Err(error) => {
-            // The last request has not been sent, so this import can never complete.
-            let ended = run.shell.end().await;
-            client.close().await;
-            return ended.and(Err(error.context(MAY_RESTART)));
-        }
+    let mut site = Site {
+        connection,
+        arguments,
+        addresses: arguments.client_addresses(&ensemble)?,
+        ensemble,
+        shell: Shell::default(),
+        migration: None,
+        copy_time: Duration::ZERO,
+        cutover: None,
+        is_rehearsal_open: false,
+        obstacles: Obstacles::default(),
     };
-    let handed_over =
-        signals.interrupt(async { Ok(migration.hand_over(&mut client).await?) }).await;
-    if let Err(error) = handed_over {
-        drop(client);
-        stderr::print_line(&format!(
-            "Do NOT start ZooKeeper yet: the hand-over may still complete ({error})"
-        ));
-        let outcome = await_outcome(connection, &mut signals).await?;
-        ensure!(outcome == Outcome::HandedOver, MAY_RESTART);
-    } else {
-        client.close().await;
+    let importer = Importer {
+        members: members(connection)?,
+        plan: Plan {
+            // If ZooKeeper has stopped already, a rehearsal would only prolong the outage.
+            rehearses: arguments.expects_running() && !arguments.skip_rehearsal,
+            is_dry_run: arguments.dry_run || arguments.rehearse,
+        },
+        rehearsal: Rehearsal {
+            port_offset: arguments.rehearsal_port_offset,
+            serves_tree: arguments.rehearse,
+        },
+        digest: connection.digest.clone(),
+        keytab: arguments.keytab.clone(),
+    };
+    importer.members.check().await.map_err(anyhow::Error::msg)?;
+    let mut signals = Signals::catch()?;
+    let ending = importer.run(&mut site, async || signals.next().await).await;
+    let advice = match (ending.verdict, &ending.error) {
+        (Verdict::Served, _) => {
+            site.report_success();
+            return Ok(());
+        }
+        (Verdict::Unchanged, None) => return estimate_pause(site, &ending.ahead),
+        (Verdict::Unchanged, Some(why)) if site.is_rehearsal_open && why == INTERRUPTED => {
+            stdout::print_line("the rehearsal has ended, and its tree is thrown away");
+            return Ok(());
+        }
+        (Verdict::Unchanged, Some(_)) => UNCHANGED,
+        (Verdict::MayRestart, _) => MAY_RESTART,
+        (Verdict::TakenOver, _) => HAS_TAKEN_OVER,
+        (Verdict::Unknown, _) => UNKNOWN,
+    };
+    Err(ending.error.map_or_else(|| anyhow!(advice), |why| anyhow!(why).context(advice)))
+}
+
+/// Runs `tenure zk abort`.
+pub(super) async fn abort(connection: &ZkArguments) -> anyhow::Result<()> {
+    let members = members(connection)?;
+    let mut signals = Signals::catch()?;
+    let mut obstacles = Obstacles::default();
+    tokio::select! {
+        () = signals.next() => bail!("{UNKNOWN}: {INTERRUPTED}"),
+        outcome = members.settle(|why| obstacles.print_once(why)) => {
+            ensure!(outcome == Outcome::Aborted, HAS_TAKEN_OVER);
+        }
     }
-    signals.interrupt(run.await_service()).await.context(HAS_TAKEN_OVER)?;
-    let database = migration.database();
-    stdout::print_line(&format!(
-        "migrated {} znodes and {} sessions up to zxid {:#x}; the cutover command took \
-         {stop_time:.1?}, and the rest {:.1?}. Do not start ZooKeeper again",
-        database.node_count(),
-        database.session_count(),
-        database.last_zxid,
-        started.elapsed().saturating_sub(stop_time),
-    ));
+    stdout::print_line(MAY_RESTART);
     Ok(())
 }
 
-impl Run<'_> {
-    /// Verifies the tree and imports it ahead. The import is undone when the returned session ends.
-    async fn prepare(&mut self, ensemble: Ensemble) -> anyhow::Result<(Migration, Client)> {
+fn message(error: &anyhow::Error) -> String {
+    format!("{error:#}")
+}
+
+impl Source for Site<'_> {
+    async fn prove(&mut self) -> Result<(), String> {
+        self.migration = Some(self.read_and_prove().await.map_err(|error| message(&error))?);
+        Ok(())
+    }
+
+    async fn stop(&mut self) -> Result<(), String> {
+        self.migration = Some(self.cut_over().await.map_err(|error| message(&error))?);
+        Ok(())
+    }
+
+    async fn cancel(&mut self) -> Result<(), String> {
+        self.shell.end().await.map_err(|error| message(&error))
+    }
+
+    fn database(&self) -> &Database {
+        self.migration.as_ref().expect("the tree has been read").database()
+    }
+
+    /// If ZooKeeper has not been seen running, one of its addresses suffices.
+    fn addresses(&self) -> Vec<Vec<Address>> {
+        let MigrateArguments { new_addresses, .. } = self.arguments;
+        let addresses = if new_addresses.is_empty() { &self.addresses } else { new_addresses };
+        let needs_all = self.arguments.expects_running() || !new_addresses.is_empty();
+        let groups = addresses.chunks(if needs_all { 1 } else { addresses.len().max(1) });
+        groups.map(<[Address]>::to_vec).collect()
+    }
+
+    async fn rehearse(&mut self, addresses: &[Address]) {
+        let addresses: Vec<String> = addresses.iter().map(Address::to_string).collect();
+        stdout::print_line(&format!("rehearsal: logged in at {}", addresses.join(", ")));
+        if self.arguments.rehearse {
+            stdout::print_line("try your clients there; Ctrl-C throws that tree away");
+            self.is_rehearsal_open = true;
+            std::future::pending::<()>().await;
+        }
+    }
+
+    fn on_step(&mut self, step: Step) {
+        if step == Step::Stop {
+            stdout::print_line("imported the tree ahead; cutting over");
+        } else if step == Step::Fence {
+            stderr::print_line("Do NOT start ZooKeeper yet: the hand-over may still complete");
+        }
+    }
+
+    fn on_obstacle(&mut self, why: &str) {
+        self.obstacles.print_once(why);
+    }
+}
+
+impl Site<'_> {
+    async fn read_and_prove(&mut self) -> anyhow::Result<Migration> {
         let arguments = self.arguments;
         self.copy().await?;
         let risks = Risks {
@@ -178,7 +283,7 @@ impl Run<'_> {
             skips_missing_log: false,
             stopped_servers: arguments.assume_stopped.clone(),
         };
-        let mut migration = Migration::new(ensemble, arguments.servers()?, risks)?;
+        let mut migration = Migration::new(self.ensemble.clone(), arguments.servers()?, risks)?;
         if arguments.expects_running() {
             migration.check_running().await?;
             migration.examine(self.connect_to_zookeeper().await?).await;
@@ -190,12 +295,7 @@ impl Run<'_> {
         }
         let proof = migration.prove()?;
         report(migration.database(), proof);
-        let mut client = self.connection.connect().await?;
-        if let Err(error) = migration.import_ahead(&mut client).await {
-            client.close().await;
-            return Err(error.into());
-        }
-        Ok((migration, client))
+        Ok(migration)
     }
 
     async fn copy(&mut self) -> anyhow::Result<()> {
@@ -207,9 +307,11 @@ impl Run<'_> {
 
     /// Opens a session with ZooKeeper, and forgets the addresses that do not serve this client.
     async fn connect_to_zookeeper(&mut self) -> anyhow::Result<Client> {
-        let (mut served, mut errors) = (Vec::new(), Vec::new());
+        let tls = self.connection.tls()?;
+        let mut served = Vec::new();
+        let mut errors = Vec::new();
         for address in self.addresses.chunks(1) {
-            match Client::connect(address, &self.tls).await {
+            match Client::connect(address, &tls).await {
                 Ok(client) => {
                     served.push(client.address().clone());
                     client.close().await;
@@ -217,107 +319,59 @@ impl Run<'_> {
                 Err(error) => errors.push(error.to_string()),
             }
         }
+        let errors = errors.join("; ");
+        // A server may be down. But without any session over TLS, no certificate would be tried.
+        let has_tls = |addresses: &[Address]| addresses.iter().any(|it| it.url().is_encrypted());
+        ensure!(
+            has_tls(&served) || !has_tls(&self.addresses),
+            "cannot open a session with ZooKeeper over TLS (pass a client's --ca-file, --cert-file \
+             and --key-file, or list only the other addresses in --zookeeper): {errors}"
+        );
         ensure!(
             !served.is_empty(),
-            "cannot open a session with ZooKeeper (check --zookeeper, and for TLS --ca-file, \
-             --cert-file and --key-file): {}",
-            errors.join("; ")
+            "cannot open a session with ZooKeeper (check --zookeeper): {errors}"
         );
         self.addresses = served;
-        self.connection.authenticate(Client::connect(&self.addresses, &self.tls).await?).await
+        self.connection.authenticate(Client::connect(&self.addresses, &tls).await?).await
     }
 
-    /// Stops ZooKeeper, and imports everything but the last request. Also returns the duration of
-    /// the cutover command.
-    async fn cut_over(
-        &mut self,
-        mut migration: Migration,
-        client: &mut Client,
-    ) -> anyhow::Result<(Migration, Duration)> {
+    /// Stops ZooKeeper, and reads the end of its log.
+    async fn cut_over(&mut self) -> anyhow::Result<Migration> {
+        let mut migration = self.migration.take().expect("the tree has been read");
         let printed = migration.database().warnings.clone();
-        let read = async {
-            let started = Instant::now();
-            self.shell.run("cutover", self.arguments.cutover_command.as_deref()).await?;
-            let stop_time = started.elapsed();
-            migration.check_stopped().await?;
-            self.copy().await?;
-            let read = spawn_blocking(move || migration.catch_up().map(|()| migration));
-            anyhow::Ok((read.await??, stop_time))
-        };
-        let (migration, stop_time) = client.keep_alive(read).await??;
+        let started = Instant::now();
+        self.shell.run("cutover", self.arguments.cutover_command.as_deref()).await?;
+        self.cutover = Some((started, started.elapsed()));
+        migration.check_stopped().await?;
+        self.copy().await?;
+        let migration = spawn_blocking(move || migration.catch_up().map(|()| migration)).await??;
         for warning in migration.database().warnings.iter().filter(|it| !printed.contains(it)) {
             stderr::print_line(&format!("Warning: {warning}"));
         }
-        migration.import_rest(client, &self.tls).await?;
-        Ok((migration, stop_time))
+        Ok(migration)
     }
 
-    /// Waits until the members open sessions wherever ZooKeeper did. If ZooKeeper has not been seen
-    /// running, one of its addresses suffices.
-    async fn await_service(&self) -> anyhow::Result<()> {
-        let MigrateArguments { new_addresses, .. } = self.arguments;
-        let addresses = if new_addresses.is_empty() { &self.addresses } else { new_addresses };
-        let needs_all = self.arguments.expects_running() || !new_addresses.is_empty();
-        let groups = addresses.chunks(if needs_all { 1 } else { addresses.len().max(1) });
-        let mut errors = Vec::new();
-        for group in groups {
-            errors.extend(await_session(group, &self.tls).await.err());
-        }
-        ensure!(
-            errors.is_empty(),
-            "some clients are not served; see the members' logs: {}",
-            errors.join("; ")
-        );
-        Ok(())
+    fn report_success(&self) {
+        let (started, stop_time) = self.cutover.expect("ZooKeeper has been stopped");
+        let database = self.database();
+        stdout::print_line(&format!(
+            "migrated {} znodes and {} sessions up to zxid {:#x}; the cutover command took \
+             {stop_time:.1?}, and the rest {:.1?}. Do not start ZooKeeper again",
+            database.node_count(),
+            database.session_count(),
+            database.last_zxid,
+            started.elapsed().saturating_sub(stop_time),
+        ));
     }
-}
-
-/// Waits until a member of the cluster opens a session at one of `addresses`.
-async fn await_session(addresses: &[Address], tls: &Tls) -> Result<(), String> {
-    let mut last_error = format!("{} does not respond", addresses[0]);
-    let attempts = async {
-        loop {
-            match Client::connect(addresses, tls).await {
-                Ok(client) if is_own_session(client.session()) => return client.close().await,
-                Ok(client) => {
-                    last_error = format!("a ZooKeeper server responds at {}", client.address());
-                    client.close().await;
-                }
-                Err(error) => last_error = error.to_string(),
-            }
-            sleep(RETRY_INTERVAL).await;
-        }
-    };
-    timeout(SERVICE_TIMEOUT, attempts).await.map_err(|_| last_error)
-}
-
-async fn await_outcome(connection: &ZkArguments, signals: &mut Signals) -> anyhow::Result<Outcome> {
-    let (servers, tls) = (connection.servers(), connection.tls()?);
-    let mut printed = BTreeSet::new();
-    let print_once = |why: String| {
-        if printed.insert(why.clone()) {
-            stderr::print_line(&format!("Waiting to learn which system may run: {why}"));
-        }
-    };
-    let outcome = signals.interrupt(async { Ok(settle(&servers, &tls, print_once).await) }).await;
-    outcome.context("do NOT start ZooKeeper until `tenure zk abort` has succeeded")
-}
-
-/// Runs `tenure zk abort`.
-pub(super) async fn abort(connection: &ZkArguments) -> anyhow::Result<()> {
-    match await_outcome(connection, &mut Signals::catch()?).await? {
-        Outcome::HandedOver => bail!(HAS_TAKEN_OVER),
-        Outcome::Aborted => stdout::print_line(MAY_RESTART),
-    }
-    Ok(())
 }
 
 /// Times the work that would follow ZooKeeper's stop, and fails if sessions would not survive it.
-fn rehearse(migration: &mut Migration, copy_time: Duration) -> anyhow::Result<()> {
+fn estimate_pause(site: Site<'_>, ahead: &Ahead) -> anyhow::Result<()> {
+    let mut migration = site.migration.expect("the tree has been read");
     let started = Instant::now();
     migration.catch_up()?;
-    let changes = migration.change_count();
-    let pause = copy_time + started.elapsed() + HAND_OVER_TIME;
+    let changes = ahead.change_count(migration.database());
+    let pause = site.copy_time + started.elapsed() + HAND_OVER_TIME;
     stdout::print_line(&format!(
         "expected pause: {pause:.1?} after the cutover command ({changes} znodes changed meanwhile)"
     ));

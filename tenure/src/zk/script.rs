@@ -1,6 +1,6 @@
 //! The operator's shell commands in a migration, and the signals that interrupt it.
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use tenure_ctl::job::{Job, Outcome, Role};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -12,20 +12,13 @@ impl Signals {
         Ok(Signals([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
     }
 
-    /// Waits for `work`, and fails if a signal comes first.
-    pub(super) async fn interrupt<T>(
-        &mut self,
-        work: impl Future<Output = anyhow::Result<T>>,
-    ) -> anyhow::Result<T> {
+    /// Waits for the next signal. This function is cancel safe.
+    pub(super) async fn next(&mut self) {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {
-            // A signal that has come during blocking work must prevent the next step.
-            biased;
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
-            result = work => return result,
         }
-        Err(anyhow!("interrupted"))
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Scheme, parse_network};
+use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Rehearsal, Scheme, parse_network};
 
 use crate::kerberos::Step;
 use crate::options::Options;
@@ -31,6 +31,8 @@ pub(crate) enum Purpose {
     Clients,
     /// The port accepts only an import, and does so without a login.
     Import,
+    /// The port serves clients, but only during this rehearsal.
+    Rehearsal(Rehearsal),
 }
 
 /// The authentication state of one connection. It does not belong to the session: a client
@@ -132,6 +134,10 @@ impl Auth {
     pub(crate) fn admits(&self, code: i32) -> bool {
         if self.purpose == Purpose::Import {
             return [opcode::AUTH, opcode::IMPORT, opcode::PING, opcode::CLOSE_SESSION]
+                .contains(&code);
+        }
+        if let Purpose::Rehearsal(Rehearsal { serves_tree: false, .. }) = self.purpose {
+            return [opcode::AUTH, opcode::SASL, opcode::PING, opcode::CLOSE_SESSION]
                 .contains(&code);
         }
         let required = &self.options.required_schemes;

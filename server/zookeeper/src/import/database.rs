@@ -59,6 +59,23 @@ pub(super) fn acl_of(entries: &[RawAclEntry]) -> Acl {
 }
 
 impl Database {
+    /// Creates a state without reading files. `sessions` are ids with timeouts in milliseconds.
+    pub fn new(
+        last_zxid: i64,
+        records: impl IntoIterator<Item = Record>,
+        sessions: impl IntoIterator<Item = (i64, i32)>,
+    ) -> Database {
+        let mut database = Database { last_zxid, ..Database::default() };
+        records.into_iter().for_each(|record| database.insert(record));
+        sessions.into_iter().for_each(|(id, timeout_ms)| database.open_session(id, timeout_ms));
+        database
+    }
+
+    /// Returns the znode at `path`.
+    pub fn get(&self, path: &[u8]) -> Option<&Record> {
+        self.nodes.get(path)
+    }
+
     /// Returns the number of znodes.
     pub fn node_count(&self) -> usize {
         self.nodes.len()

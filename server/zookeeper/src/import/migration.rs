@@ -1,22 +1,18 @@
-//! The migration of a running ensemble with its sessions.
+//! Follows the files of a running ensemble, and proves that they have its tree.
 //!
-//! The tree is proved equal to ZooKeeper's, and is imported ahead, while ZooKeeper serves. Once
-//! ZooKeeper has stopped, only the end of its log is read, and only the znodes that differ are
-//! sent. All of it is one import, which only its last request completes. ZooKeeper's files are only
-//! read.
+//! The proof is made while ZooKeeper serves. Once it has stopped, only the end of its log is read.
+//! ZooKeeper's files are never changed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tenure_net::tls::Tls;
-use tenure_store::znodes::{BUILT_IN, ImportStep, Record};
+use tenure_store::znodes::Record;
 use tokio::time::{Instant, sleep};
 
-use super::outcome::check_ports;
+use super::ahead::is_built_in;
 use super::probes::Probes;
 use super::quorum::{self, Position, ServerFiles};
-use super::upload::{check_session_count, record_bytes, send, send_chunks, send_sessions};
+use super::upload::check_session_count;
 use super::walk::{Observation, Walk, walk};
 use super::{Database, ImportError, Risks, error_at, list, read_unproven, replay_logs, seen_zxid};
 use crate::client::Client;
@@ -26,35 +22,19 @@ use crate::site::Ensemble;
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 const LOG_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A migration in progress. Call its methods in the order in which they are listed.
+/// ZooKeeper's side of a migration. Call its methods in the order in which they are listed.
 pub struct Migration {
     ensemble: Ensemble,
     probes: Probes,
     risks: Risks,
     servers: Vec<ServerFiles>,
     database: Database,
-    /// The znodes as they were when they were imported ahead.
-    ahead: BTreeMap<Bytes, Record>,
     /// The ends of the servers' histories when their files were last examined.
     positions: Vec<Position>,
     /// Whether ZooKeeper's tree was read through its client port, or the reason why not.
     walked: Result<(), String>,
     /// The responses of that walk that differ from the tree until more of the log is replayed.
     observations: VecDeque<Observation>,
-}
-
-/// The differences between the tree that was imported ahead and the final one.
-struct Changes<'a> {
-    /// The paths of the removed znodes, children first.
-    removed: Vec<&'a Bytes>,
-    /// The new and the changed znodes, parents first, without the built-in ones.
-    updated: Vec<&'a Record>,
-}
-
-/// Whether a znode exists in every tree. Undoing an import does not restore the ACLs of these, so
-/// they are sent with the hand-over.
-fn is_built_in(record: &Record) -> bool {
-    BUILT_IN.contains(&&record.path[..])
 }
 
 impl Migration {
@@ -85,7 +65,6 @@ impl Migration {
             risks,
             servers,
             database,
-            ahead: BTreeMap::new(),
             positions,
             walked: Err("ZooKeeper does not run".to_owned()),
             observations: VecDeque::new(),
@@ -174,22 +153,11 @@ impl Migration {
         let is_proved = has_digest || self.walked.is_ok();
         let proof = self.database.require_proof(is_proved, self.risks.skips_verification, &remedy);
         proof.map_err(ImportError::Unproven)?;
-        self.ahead = self.database.nodes.clone();
         Ok(match (has_digest, &self.walked) {
             (true, _) => "ZooKeeper's digest matches",
             (false, Ok(())) => "each znode equals the one that ZooKeeper serves",
             (false, Err(_)) => "not verified",
         })
-    }
-
-    /// Begins the import, and sends the znodes.
-    ///
-    /// # Errors
-    ///
-    /// Fails as [`load`](super::load) does.
-    pub async fn import_ahead(&self, client: &mut Client) -> Result<(), ImportError> {
-        send(client, &ImportStep::Begin { last_zxid: self.database.highest_zxid() }).await?;
-        self.update(client, self.ahead.values().filter(|record| !is_built_in(record))).await
     }
 
     /// Checks that ZooKeeper no longer runs.
@@ -242,69 +210,6 @@ impl Migration {
         let epochs = self.servers.iter().map(|files| seen_zxid(&files.data_dir));
         self.database.seen_zxid = epochs.max().unwrap_or(0);
         quorum::check_voters(&self.ensemble, &self.database)
-    }
-
-    /// Returns the number of znodes that have changed since the files were first read.
-    pub fn change_count(&self) -> usize {
-        let Changes { removed, updated } = self.changes();
-        removed.len() + updated.len()
-    }
-
-    /// Sends the changed znodes and the sessions, and checks that the member can bind its ports.
-    ///
-    /// # Errors
-    ///
-    /// Fails if it cannot, or as [`load`](super::load) does. The import then never completes.
-    pub async fn import_rest(&self, client: &mut Client, tls: &Tls) -> Result<(), ImportError> {
-        let Changes { removed, updated } = self.changes();
-        let timeouts_ms = self.database.timeouts_ms.iter();
-        let sessions: Vec<_> = timeouts_ms.map(|(&id, &timeout_ms)| (id, timeout_ms)).collect();
-        check_session_count(sessions.len())?;
-        check_ports(client.address(), tls).await.map_err(ImportError::Cluster)?;
-        send_sessions(client, &sessions).await?;
-        send_chunks(client, removed, |path| 8 + path.len(), ImportStep::Remove).await?;
-        self.update(client, updated).await
-    }
-
-    /// Completes the import.
-    ///
-    /// # Errors
-    ///
-    /// After any error, the outcome is unknown until [`settle`](super::settle) has returned it.
-    pub async fn hand_over(&self, client: &mut Client) -> Result<(), ImportError> {
-        let Database { nodes, max_timeout_ms: timeout_ms, .. } = &self.database;
-        let built_in = BUILT_IN.iter().filter_map(|path| nodes.get(*path).cloned()).collect();
-        let last_zxid = self.database.highest_zxid();
-        send(client, &ImportStep::HandOver { timeout_ms: *timeout_ms, last_zxid, built_in }).await
-    }
-
-    async fn update(
-        &self,
-        client: &mut Client,
-        records: impl IntoIterator<Item = &Record>,
-    ) -> Result<(), ImportError> {
-        let last_zxid = self.database.highest_zxid();
-        let step = |records| ImportStep::Update { last_zxid, records };
-        send_chunks(client, records, record_bytes, step).await
-    }
-
-    fn changes(&self) -> Changes<'_> {
-        let mut removed = Vec::new();
-        let mut updated = Vec::new();
-        let mut ahead = self.ahead.values().peekable();
-        for record in self.database.nodes.values() {
-            while let Some(gone) = ahead.next_if(|it| it.path < record.path) {
-                removed.push(gone);
-            }
-            if ahead.next_if(|it| it.path == record.path) != Some(record) && !is_built_in(record) {
-                updated.push(record);
-            }
-        }
-        let removed = removed.into_iter().chain(ahead).filter(|record| !is_built_in(record));
-        // A path sorts before all paths that begin with it.
-        let mut removed: Vec<_> = removed.map(|record| &record.path).collect();
-        removed.reverse();
-        Changes { removed, updated }
     }
 }
 

@@ -5,10 +5,13 @@
 //! matter whether the snapshot already contains it.
 
 mod acls;
+mod ahead;
 mod database;
+mod hand_over;
+mod importer;
 mod log;
+mod members;
 mod migration;
-mod outcome;
 mod probes;
 mod quorum;
 mod snapshot;
@@ -21,10 +24,13 @@ use std::path::{Path, PathBuf};
 
 use tenure_store::znodes::Record;
 
+pub use self::ahead::Ahead;
 pub use self::database::Database;
+pub use self::hand_over::{Plan, Step, Verdict};
+pub use self::importer::{Ending, INTERRUPTED, Importer, Source};
 use self::log::Observer;
+pub use self::members::{Members, Outcome};
 pub use self::migration::Migration;
-pub use self::outcome::{Outcome, check_members, settle};
 pub use self::quorum::ServerFiles;
 pub use self::upload::load;
 
@@ -47,6 +53,12 @@ pub enum ImportError {
     /// The files do not prove that they have every committed transaction.
     #[error("{0}")]
     Unproven(String),
+}
+
+impl From<ImportError> for String {
+    fn from(error: ImportError) -> String {
+        error.to_string()
+    }
 }
 
 /// The risks that the operator accepts, each with a flag of its own.

@@ -97,6 +97,9 @@ fn explain(error: &ClientError) -> ImportError {
                  --memory-budget-bytes"
             .to_owned(),
         Some(Code::NoAuth) => "an import needs the permission ADMIN on / (see --digest)".to_owned(),
+        Some(Code::InvalidAcl) => "a rehearsal would reset the ACL that this cluster has on / or \
+                 /zookeeper: use a new cluster, or pass --skip-rehearsal"
+            .to_owned(),
         Some(Code::Unimplemented) => "this server is not Tenure".to_owned(),
         _ => format!("the import failed: {error}"),
     })

@@ -1,6 +1,7 @@
 //! Kerberos logins (SASL GSSAPI). The optional program `tenure-kerberos` verifies them with the
 //! system's library; `kerberos/src/main.rs` describes the lines that are exchanged with it.
 
+mod client;
 mod names;
 
 use std::io;
@@ -18,6 +19,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
+pub(crate) use self::client::log_in;
 pub use self::names::{NameRules, ShortNames};
 
 const PROGRAM: &str = "tenure-kerberos";
@@ -73,6 +75,11 @@ impl Kerberos {
         let helper = Arc::default();
         let waiting = Semaphore::new(MAX_WAITING);
         Kerberos(Arc::new(Shared { keytab, names, helper, waiting, last_login: AtomicU64::new(0) }))
+    }
+
+    /// The server's principal, or `*` for any principal in its keytab.
+    pub(crate) fn principal(&self) -> &str {
+        &self.0.keytab.principal
     }
 
     /// Starts the helper, so that a mistake is reported before any client logs in. The KDC is not
@@ -135,12 +142,27 @@ struct Helper {
 }
 
 impl Helper {
+    /// Starts a helper that verifies logins.
     async fn start(keytab: &Keytab) -> io::Result<Helper> {
+        let mut helper = Helper::spawn(|command| {
+            command
+                .arg(&keytab.principal)
+                .env("KRB5_KTNAME", format!("FILE:{}", keytab.path.display()));
+        })?;
+        let (word, text) = helper.exchange("").await?;
+        if word != "ready" {
+            return Err(io::Error::other(format!("{}: {text}", keytab.path.display())));
+        }
+        helper.default_realm = text;
+        Ok(helper)
+    }
+
+    fn spawn(configure: impl FnOnce(&mut Command)) -> io::Result<Helper> {
         let beside = std::env::current_exe().map(|path| path.with_file_name(PROGRAM));
         let program = beside.ok().filter(|path| path.exists()).unwrap_or_else(|| PROGRAM.into());
-        let mut process = Command::new(program)
-            .arg(&keytab.principal)
-            .env("KRB5_KTNAME", format!("FILE:{}", keytab.path.display()))
+        let mut command = Command::new(program);
+        configure(&mut command);
+        let mut process = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -151,13 +173,7 @@ impl Helper {
             })?;
         let input = process.stdin.take().expect("it is piped");
         let output = BufReader::new(process.stdout.take().expect("it is piped"));
-        let mut helper = Helper { _process: process, input, output, default_realm: String::new() };
-        let (word, text) = helper.exchange("").await?;
-        if word != "ready" {
-            return Err(io::Error::other(format!("{}: {text}", keytab.path.display())));
-        }
-        helper.default_realm = text;
-        Ok(helper)
+        Ok(Helper { _process: process, input, output, default_realm: String::new() })
     }
 
     /// Sends `request`, and returns the first word and the rest of the next line.

@@ -1,5 +1,6 @@
 //! The sockets on which the front end accepts connections.
 
+use std::num::NonZeroI16;
 use std::pin::Pin;
 
 use tenure_net::Listener;
@@ -12,6 +13,8 @@ pub struct Listeners {
     pub admin: Vec<Listener>,
 }
 
-/// A function that binds the sockets, or returns the reason why it cannot.
-pub type Bind =
-    Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<Listeners, String>> + Send>> + Send + Sync>;
+/// A function that binds the sockets, or returns the reason why it cannot. For a rehearsal, it gets
+/// the offset of the ports, and binds only those for clients.
+pub type Bind = Box<dyn Fn(Option<NonZeroI16>) -> Binding + Send + Sync>;
+
+type Binding = Pin<Box<dyn Future<Output = Result<Listeners, String>> + Send>>;

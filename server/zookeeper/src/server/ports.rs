@@ -2,7 +2,7 @@
 //!
 //! A member that is to take over ZooKeeper's address leaves that address alone until the import has
 //! completed. ZooKeeper can serve there until then, and no client is told too early that its
-//! session has expired.
+//! session has expired. During a rehearsal, the member serves at other ports.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenure_net::{Listener, LogThrottle};
+use tenure_store::znodes::Rehearsal;
 use tokio::time::sleep;
 
 use super::listeners::{Bind, Listeners};
@@ -81,21 +82,46 @@ async fn serve_clients(server: &Arc<Server>, listeners: Listeners) {
     tokio::join!(join_all(clients), join_all(admin));
 }
 
-async fn bind_after_import(server: &Server, bind: &Bind) -> Listeners {
+async fn bind_after_import(server: &Arc<Server>, bind: &Bind) -> Listeners {
     let mut failures = LogThrottle::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        if !server.has_taken_over() {
+        let rehearsal = server.rehearsal();
+        if rehearsal.is_none() && !server.has_taken_over() {
             continue;
         }
-        match bind().await {
-            Ok(listeners) => return listeners,
-            Err(error) => {
+        match (bind(rehearsal.map(|it| it.port_offset)).await, rehearsal) {
+            (Ok(listeners), None) => return listeners,
+            (Ok(listeners), Some(rehearsal)) => serve_rehearsal(server, listeners, rehearsal).await,
+            (Err(error), _) => {
                 if let Some(times) = failures.record() {
                     tracing::warn!(%error, times, "cannot open the ZooKeeper ports; retrying");
                 }
             }
         }
+    }
+}
+
+/// Accepts clients until `rehearsal` has ended.
+async fn serve_rehearsal(server: &Arc<Server>, listeners: Listeners, rehearsal: Rehearsal) {
+    let clients = listeners.clients.into_iter().map(|listener| {
+        tracing::info!(address = %listener.socket, "serving a rehearsal");
+        accept(server, listener, Purpose::Rehearsal(rehearsal))
+    });
+    let ended = async {
+        while server.rehearsal() == Some(rehearsal) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let accepting = async {
+        join_all(clients).await;
+        // A member without ports has nothing to accept.
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        () = ended => {}
+        () = accepting => {}
     }
 }
 

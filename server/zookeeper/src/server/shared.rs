@@ -14,7 +14,7 @@ use tenure_raft::Time;
 use tenure_service::activity::{Address, Load, LoadTable, Origin, Protocol, time_between};
 use tenure_service::{Service, TreeUpdate};
 use tenure_store::Command;
-use tenure_store::znodes::{Effect, HAND_OVER_LEVEL, Migration, Outcome, Tree};
+use tenure_store::znodes::{Effect, HAND_OVER_LEVEL, Migration, Outcome, Rehearsal, Tree};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -22,7 +22,8 @@ use tokio::time::Instant;
 use super::listeners::Bind;
 use super::records::Context;
 use super::statistics::{Statistics, Summary};
-use crate::import_port::{FREE, OUTDATED, PORTS_WORD, SERVING, STATE_WORD, WAITING};
+use crate::auth::Purpose;
+use crate::import_port::{FREE, OUTDATED, PORTS_WORD, REHEARSING, SERVING, STATE_WORD, WAITING};
 use crate::options::Options;
 use crate::wire::opcode;
 
@@ -75,6 +76,7 @@ pub(super) struct State {
 #[derive(Clone)]
 pub(super) struct Peer {
     pub(super) remote: RemoteAddr,
+    pub(super) purpose: Purpose,
     pub(super) ready: Arc<Notify>,
     /// The time of the connection's handshake, in milliseconds since the Unix epoch.
     pub(super) established_ms: i64,
@@ -182,6 +184,14 @@ impl State {
         }
     }
 
+    /// Closes the connections of a rehearsal's clients, which must never see the real tree.
+    fn end_rehearsal(&mut self, rehearsal: Rehearsal) {
+        let purpose = Purpose::Rehearsal(rehearsal);
+        for (&id, _) in self.peers.iter().filter(|(_, peer)| peer.purpose == purpose) {
+            self.processor.close(id);
+        }
+    }
+
     /// Wakes the task of each connection for which the request processor has new work or output.
     fn wake(&mut self) {
         for id in self.processor.take_ready() {
@@ -264,6 +274,11 @@ impl Server {
         self.port.load(std::sync::atomic::Ordering::Relaxed) != 0 || tree.is_populated()
     }
 
+    /// Returns the rehearsal that is in progress.
+    pub(super) fn rehearsal(&self) -> Option<Rehearsal> {
+        self.lock().processor.tree().migration().rehearsal()
+    }
+
     /// Stops serving if `tree` has been handed back to ZooKeeper.
     pub(super) fn note_hand_back(&self, tree: &Tree) {
         if tree.migration() == Migration::HandedBack && !self.is_handed_back.send_replace(true) {
@@ -282,8 +297,11 @@ impl Server {
             STATE_WORD if self.service.member().feature_level() < HAND_OVER_LEVEL => {
                 OUTDATED.to_owned()
             }
+            STATE_WORD if self.rehearsal().is_some() => REHEARSING.to_owned(),
             STATE_WORD => WAITING.to_owned(),
-            PORTS_WORD => self.bind.get()?().await.map_or_else(|error| error, |_| FREE.to_owned()),
+            PORTS_WORD => {
+                self.bind.get()?(None).await.map_or_else(|error| error, |_| FREE.to_owned())
+            }
             _ => return None,
         })
     }
@@ -368,6 +386,11 @@ impl Server {
                     let before = state.processor.tree().clone();
                     state.processor.advance(batch.iter().flat_map(TreeUpdate::outcomes), tree);
                     batch.iter().flat_map(TreeUpdate::outcomes).for_each(|it| state.on_outcome(it));
+                    if let Some(rehearsal) = before.migration().rehearsal()
+                        && state.processor.tree().migration() != before.migration()
+                    {
+                        state.end_rehearsal(rehearsal);
+                    }
                     state.report_slow_watchers(&self.service);
                     state.wake();
                     before

@@ -28,6 +28,8 @@ pub struct Ensemble {
     client: [Option<String>; 2],
     /// The same for clients with TLS.
     secure_client: [Option<String>; 2],
+    /// Whether the unencrypted ports accept TLS too.
+    is_unified: bool,
 }
 
 /// Whether a key of `zoo.cfg` belongs into the dynamic file.
@@ -77,12 +79,15 @@ impl Ensemble {
             })?;
             servers.insert(id, server);
         }
+        let has = |key, end| entries.get(key).is_some_and(|it| it.to_lowercase().ends_with(end));
         Ok(Ensemble {
             servers,
             is_hierarchical: entries.keys().any(|key| key.starts_with("group.")),
             client: ["clientPortAddress", "clientPort"].map(|key| entries.get(key).cloned()),
             secure_client: ["secureClientPortAddress", "secureClientPort"]
                 .map(|key| entries.get(key).cloned()),
+            is_unified: has("client.portUnification", "true")
+                && has("serverCnxnFactory", ".nettyservercnxnfactory"),
         })
     }
 
@@ -106,7 +111,12 @@ impl Ensemble {
 
     /// Like [`Ensemble::client_addresses`], for the ports with TLS.
     pub fn secure_client_addresses(&self) -> Vec<String> {
-        self.addresses(&self.secure_client, |server| server.secure_client_address.as_ref())
+        let mut addresses =
+            self.addresses(&self.secure_client, |server| server.secure_client_address.as_ref());
+        if self.is_unified {
+            addresses.extend(self.client_addresses());
+        }
+        addresses
     }
 
     fn addresses(

@@ -148,6 +148,7 @@ impl Decoder<'_> {
                 self.elements += match &step {
                     ImportStep::Nodes(records)
                     | ImportStep::Update { records, .. }
+                    | ImportStep::Rehearse { built_in: records, .. }
                     | ImportStep::HandOver { built_in: records, .. } => records.len(),
                     ImportStep::Remove(paths) => paths.len(),
                     ImportStep::Sessions(timeouts) => timeouts.len(),

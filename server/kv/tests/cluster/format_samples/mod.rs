@@ -112,7 +112,18 @@ fn the_bytes_of_a_state_at_level_3_change_only_with_the_version() {
     apply(&mut store, &Command::Keyed(Box::new(put())));
     let kept = store.take_kept_response().expect("the write has a result");
     let whole: Vec<u8> = Writer::new(store.snapshot()).flatten().collect();
-    assert_unchanged("store-checkpoint", whole[VERSION_OFFSET], [&whole[..], &kept]);
+    let mut rehearsing = Store::new();
+    znodes::begin_rehearsal(&mut rehearsing);
+    let rehearsal: Vec<u8> = Writer::new(rehearsing.snapshot()).flatten().collect();
+    assert_unchanged("store-checkpoint", whole[VERSION_OFFSET], [&whole[..], &kept, &rehearsal]);
+}
+
+#[test]
+fn the_bytes_of_a_saved_tree_that_was_handed_back_do_not_change() {
+    let mut store = Store::new();
+    znodes::hand_over(&mut store);
+    apply(&mut store, &Command::Znodes(TreeCommand::HandBack));
+    assert_unchanged("snapshot-handed-back", UNVERSIONED, store.tree().backup());
 }
 
 /// The other buckets of a saved snapshot are etcd's.

@@ -66,7 +66,14 @@ fn import_steps() -> Vec<ImportStep> {
         ImportStep::Remove(_) => ImportStep::Remove(vec!["/0".into()]),
         ImportStep::HandOver { .. } => { ImportStep::HandOver { timeout_ms: 7000, last_zxid: 11, built_in: records() } },
         ImportStep::Finish => ImportStep::Finish,
+        ImportStep::Rehearse { .. } => rehearse(),
     ]
+}
+
+fn rehearse() -> ImportStep {
+    let port_offset = (-10_000).try_into().expect("it is not 0");
+    let rehearsal = tenure_store::znodes::Rehearsal { port_offset, serves_tree: true };
+    ImportStep::Rehearse { rehearsal, timeout_ms: 8000, built_in: Vec::new() }
 }
 
 fn ops() -> Vec<Op> {
@@ -150,9 +157,16 @@ pub(super) fn import(store: &mut Store) -> Session {
 
 /// Hands a session over with its password.
 pub(super) fn hand_over(store: &mut Store) {
+    import_with(store, ImportStep::HandOver { timeout_ms: 1, last_zxid: 9, built_in: Vec::new() });
+}
+
+pub(super) fn begin_rehearsal(store: &mut Store) {
+    import_with(store, rehearse());
+}
+
+fn import_with(store: &mut Store, last: ImportStep) {
     let effects = apply(store, &Command::Znodes(TreeCommand::Connect(CONNECT)));
     let [Effect::Attached(session)] = effects[..] else { panic!("{effects:?}") };
-    let last = ImportStep::HandOver { timeout_ms: 1, last_zxid: 9, built_in: Vec::new() };
     for step in import_steps().into_iter().take(2).chain([last]) {
         write(store, session, Write::Import(step));
     }

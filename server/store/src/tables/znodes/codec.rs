@@ -12,6 +12,8 @@
 //! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record…
 //!         | 21 timeout_ms | 22 count (session timeout_ms)…
 //!         | 23 last_zxid count record… | 24 count path… | 25 timeout_ms
+//!         | 26 timeout_ms last_zxid count record… | 27 (finish)
+//!         | 28 rehearsal timeout_ms count record…       rehearsal = port_offset:2 serves_tree:1
 //! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version
 //!         | 4 path acl version | 5 path version | 6 code
 //! record  = path data acl kind czxid mzxid pzxid ctime mtime version aversion created_children
@@ -22,6 +24,7 @@ use bytes::Bytes;
 
 use super::acl::{Acl, Identity, Scheme};
 use super::command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
+use super::migration::Rehearsal;
 use super::node::{Kind, Meta, Record};
 use super::outcome::Code;
 use super::quota::QuotaMode;
@@ -181,6 +184,11 @@ fn take_write(reader: &mut Reader<'_>) -> Result<Write, DecodeError> {
             built_in: take_list(reader, take_record)?,
         }),
         27 => Write::Import(ImportStep::Finish),
+        28 => Write::Import(ImportStep::Rehearse {
+            rehearsal: Rehearsal::decode(reader)?,
+            timeout_ms: reader.varint()? as u32,
+            built_in: take_list(reader, take_record)?,
+        }),
         tag => Write::One(take_op(tag, reader)?),
     })
 }
@@ -232,6 +240,12 @@ impl ImportStep {
                 put_records(built_in, out);
             }
             ImportStep::Finish => out.push(27),
+            ImportStep::Rehearse { rehearsal, timeout_ms, built_in } => {
+                out.push(28);
+                rehearsal.encode(out);
+                put_varint((*timeout_ms).into(), out);
+                put_records(built_in, out);
+            }
         }
     }
 

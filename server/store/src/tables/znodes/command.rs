@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::acl::{Acl, Identity};
-use super::migration::{HAND_OVER_LEVEL, Password};
+use super::migration::{HAND_OVER_LEVEL, Password, Rehearsal};
 use super::node::{Kind, OVERHEAD_BYTES, Record};
 use super::outcome::Code;
 use super::path::parent_path;
@@ -169,13 +169,26 @@ pub enum ImportStep {
     /// Declares the [move from ZooKeeper](super::Migration) finished. Any session with the
     /// permission ADMIN on `/` may send this.
     Finish,
+    /// Begins a [rehearsal](super::Migration::Rehearsal): other sessions can use the tree until the
+    /// importing session ends. No further step is accepted, so the import is then undone.
+    Rehearse {
+        /// The way in which the members serve it.
+        rehearsal: Rehearsal,
+        /// The timeout for the other owners of ephemeral znodes, in milliseconds.
+        timeout_ms: u32,
+        /// The built-in znodes.
+        built_in: Vec<Record>,
+    },
 }
 
 impl ImportStep {
     fn has_records(&self) -> bool {
         matches!(
             self,
-            ImportStep::Nodes(_) | ImportStep::Update { .. } | ImportStep::HandOver { .. }
+            ImportStep::Nodes(_)
+                | ImportStep::Update { .. }
+                | ImportStep::HandOver { .. }
+                | ImportStep::Rehearse { .. }
         )
     }
 }
@@ -259,9 +272,9 @@ impl Write {
 impl TreeCommand {
     /// The lowest feature level whose members can execute the command.
     pub fn feature_level(&self) -> u8 {
-        use ImportStep::{ClaimableHandOver, Finish, HandOver, Remove, Update};
+        use ImportStep::{ClaimableHandOver, Finish, HandOver, Rehearse, Remove, Update};
         let level = |write: &Write| match write {
-            Write::Import(HandOver { .. } | Finish) => HAND_OVER_LEVEL,
+            Write::Import(HandOver { .. } | Finish | Rehearse { .. }) => HAND_OVER_LEVEL,
             Write::Import(Update { .. } | Remove(_) | ClaimableHandOver { .. }) => 2,
             _ => 1,
         };

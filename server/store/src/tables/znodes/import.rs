@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::acl::perms;
 use super::codec::{put_numbers, put_record, take_numbers, take_record, take_timeout};
 use super::command::ImportStep;
-use super::migration::{Migration, zookeeper_password};
+use super::migration::{Migration, Rehearsal, zookeeper_password};
 use super::node::{Fields, Kind, Meta, Node, Record};
 use super::outcome::Code;
 use super::path::{BUILT_IN, CONFIG_PATH, is_valid_path, parent_path};
@@ -18,6 +18,10 @@ use super::sessions::{MAX_SESSIONS, is_own_session};
 use super::tree::{FIRST_ZXID, MAX_ZXID, Session, Tree};
 use super::writes::{Execution, due_us};
 use crate::wire::Reader;
+
+/// Not a session's id. In the header of a backup, the stage of the move takes the place of its
+/// timeout. A release that does not know this refuses the backup.
+const STAGE_ID: i64 = 0;
 
 /// Returns the first zxid of the epoch that is `epochs` after the epoch of `zxid`; `None` if `zxid`
 /// is out of range.
@@ -45,13 +49,15 @@ impl Execution<'_> {
             }
             ImportStep::Finish => {
                 self.permitted(b"/", perms::ADMIN)?;
-                if self.tree.migration == Migration::NotBegun {
+                if !matches!(self.tree.migration, Migration::Reversible | Migration::Finished) {
                     return Err(Code::BadArguments);
                 }
                 self.tree.migration = Migration::Finished;
                 Ok(())
             }
-            _ if self.tree.importer != self.session => Err(Code::BadArguments),
+            _ if self.tree.importer != self.session || !self.tree.is_importing() => {
+                Err(Code::BadArguments)
+            }
             ImportStep::Nodes(records) => records
                 .iter()
                 .try_for_each(|record| self.tree.add_record(record, self.now_us, self.time_ms)),
@@ -72,7 +78,28 @@ impl Execution<'_> {
                 self.tree.migration = Migration::Reversible;
                 Ok(())
             }
+            ImportStep::Rehearse { rehearsal, timeout_ms, built_in } => {
+                self.rehearse(*rehearsal, *timeout_ms, built_in)
+            }
         }
+    }
+
+    fn rehearse(
+        &mut self,
+        rehearsal: Rehearsal,
+        timeout_ms: u32,
+        built_in: &[Record],
+    ) -> Result<(), Code> {
+        // Undoing a rehearsal resets these ACLs, which must not drop one that the operator has set.
+        let has_own_acl = |new: Node| {
+            self.tree.get(new.path()).is_none_or(|it| it.encoded_acl() != new.encoded_acl())
+        };
+        if Tree::default().nodes.top_down().any(has_own_acl) {
+            return Err(Code::InvalidAcl);
+        }
+        self.tree.migration = Migration::Rehearsal(rehearsal);
+        built_in.iter().try_for_each(|it| self.tree.put_record(it, self.now_us, self.time_ms))?;
+        self.tree.start_sessions(timeout_ms, self.now_us)
     }
 
     fn update(&mut self, last_zxid: i64, records: &[Record]) -> Result<(), Code> {
@@ -116,7 +143,12 @@ impl Tree {
     pub fn is_populated(&self) -> bool {
         let has_content =
             || self.own_node_count() > 0 || self.sessions().any(|it| !is_own_session(it.id));
-        self.migration != Migration::NotBegun || self.importer == 0 && has_content()
+        self.importer == 0 && (self.migration != Migration::NotBegun || has_content())
+    }
+
+    /// Whether an import is adding znodes, so that the tree is incomplete.
+    pub(super) fn is_importing(&self) -> bool {
+        self.importer != 0 && self.migration.rehearsal().is_none()
     }
 
     /// Raises the zxid to the epoch after that of `last_zxid`, unless it is there already.
@@ -244,21 +276,33 @@ impl Tree {
     }
 
     /// Rolls back an import: removes all sessions, and all znodes except the built-in ones, which
-    /// keep their ACLs.
+    /// keep their ACLs unless clients have rehearsed on them.
     pub(super) fn undo_import(&mut self) {
         let before = std::mem::replace(self, Tree::without_root(self.zxid));
         (self.term, self.restarted_us) = (before.term, before.restarted_us);
         for new in Tree::default().nodes.top_down() {
             let node = before.get(new.path()).unwrap_or(&new);
-            self.put(
-                &node.with(Fields { num_children: new.fields().num_children, ..node.fields() }),
-            );
+            let fields = Fields { num_children: new.fields().num_children, ..node.fields() };
+            self.put(&match before.migration.rehearsal() {
+                None => node.with(fields),
+                // The data of this znode lists the members of this cluster.
+                Some(_) if new.path() == CONFIG_PATH => {
+                    let meta = Meta { aversion: new.fields().meta.aversion, ..fields.meta };
+                    Node::new(
+                        CONFIG_PATH,
+                        node.data(),
+                        new.encoded_acl(),
+                        Fields { meta, ..fields },
+                    )
+                }
+                Some(_) => new.clone(),
+            });
         }
     }
 
-    /// Returns the records of a backup: a header with the zxid and the sessions' timeouts, then
-    /// each znode. An import in progress is left out. There are no records if the tree was never
-    /// used.
+    /// Returns the records of a backup: a header with the zxid, the sessions' timeouts and whether
+    /// the tree was handed back, then each znode. An import in progress is left out. There are no
+    /// records if the tree was never used.
     pub fn backup(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
         let mut tree = self.clone();
         if tree.importer != 0 {
@@ -272,6 +316,9 @@ impl Tree {
             tree.sessions.values().filter(|session| tree.ephemerals(session.id).next().is_some())
         {
             put_numbers([session.id, session.timeout_ms.into()], &mut header);
+        }
+        if tree.migration == Migration::HandedBack {
+            put_numbers([STAGE_ID, tree.migration.tag().into()], &mut header);
         }
         let records = tree.nodes.top_down().map(|node| {
             let mut out = Vec::new();
@@ -305,7 +352,11 @@ impl Tree {
         let mut header = Reader::sharing(&header);
         let [zxid, timeout_ms] = take_numbers(&mut header).ok()?;
         while let Ok((id, timeout_ms)) = take_timeout(&mut header) {
-            tree.add_session(id, timeout_ms).ok()?;
+            if id == STAGE_ID && timeout_ms == u32::from(Migration::HandedBack.tag()) {
+                tree.migration = Migration::HandedBack;
+            } else {
+                tree.add_session(id, timeout_ms).ok()?;
+            }
         }
         tree.zxid = later_epoch(zxid, 2)
             .map(|later| if jump_revision && zxid > FIRST_ZXID { zxid } else { later })?;

@@ -11,7 +11,7 @@
 //!      | 4 record num_children due_us changed
 //!      | 5 restarted_us                    after the header, unless it is 0
 //!      | 6, like 2                         a claimable session
-//!      | 7 stage:1                         the stage of a move from ZooKeeper, unless it is 0
+//!      | 7 stage:1 [rehearsal]             the stage of a move from ZooKeeper, unless it is 0
 //! ```
 
 use std::collections::BTreeMap;
@@ -53,7 +53,10 @@ impl Item {
                 out.push(5);
                 put_numbers([time_us as i64], out);
             }
-            &Item::Migration(stage) => out.extend([7, stage as u8]),
+            &Item::Migration(stage) => {
+                out.push(7);
+                stage.encode(out);
+            }
             &Item::Session(Session {
                 id,
                 timeout_ms,
@@ -112,11 +115,7 @@ impl Item {
                 Item::Node(Node::new(&path, data.as_deref(), &acl.0, fields))
             }
             5 => Item::Restarted(reader.signed()? as u64),
-            7 => {
-                let stage = reader.byte("stage")?;
-                let known = Migration::ALL.get(usize::from(stage));
-                Item::Migration(*known.ok_or(DecodeError::UnknownTag("stage", stage))?)
-            }
+            7 => Item::Migration(Migration::decode(reader)?),
             other => return Err(DecodeError::UnknownTag("znode tree item", other)),
         })
     }
@@ -161,7 +160,9 @@ impl Tree {
 impl Table for Tree {
     fn hash(&self) -> u64 {
         Hasher::new(TREE_DOMAIN)
-            .word(self.sum.wrapping_add(self.restarted_us).wrapping_add(self.migration as u64))
+            .word(
+                self.sum.wrapping_add(self.restarted_us).wrapping_add(self.migration.tag().into()),
+            )
             .word(self.zxid as u64)
             .word(self.term)
             .word(self.importer as u64)

@@ -1,6 +1,9 @@
 //! The stage of a move from or to ZooKeeper, and how ZooKeeper derives passwords and owners.
 
+use std::num::NonZeroI16;
+
 use super::node::{Kind, MAX_TTL_MS};
+use crate::wire::{DecodeError, Reader, take_flags};
 
 /// The password with which a client resumes its session.
 pub type Password = [u8; 16];
@@ -33,12 +36,68 @@ pub enum Migration {
     Finished,
     /// The tree is frozen and is no longer served, because ZooKeeper may have taken it over.
     HandedBack,
+    /// An import that will be undone is served as a trial, at other ports.
+    Rehearsal(Rehearsal),
+}
+
+/// The way in which the members serve a rehearsal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rehearsal {
+    /// The distance of its ports from the ones that ZooKeeper's clients use.
+    pub port_offset: NonZeroI16,
+    /// Whether clients can use the tree, and not only log in. A firewall that guards ZooKeeper's
+    /// ports may not guard these, so the operator has to ask for that.
+    pub serves_tree: bool,
 }
 
 impl Migration {
-    /// Every stage, at the position that is its encoding.
-    pub(super) const ALL: [Migration; 4] =
-        [Self::NotBegun, Self::Reversible, Self::Finished, Self::HandedBack];
+    /// The number that stands for the stage in stored data.
+    pub(super) fn tag(self) -> u8 {
+        match self {
+            Migration::NotBegun => 0,
+            Migration::Reversible => 1,
+            Migration::Finished => 2,
+            Migration::HandedBack => 3,
+            Migration::Rehearsal(_) => 4,
+        }
+    }
+
+    /// Returns the rehearsal, if this stage is one.
+    pub fn rehearsal(self) -> Option<Rehearsal> {
+        if let Migration::Rehearsal(rehearsal) = self { Some(rehearsal) } else { None }
+    }
+
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        out.push(self.tag());
+        if let Some(rehearsal) = self.rehearsal() {
+            rehearsal.encode(out);
+        }
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Migration, DecodeError> {
+        Ok(match reader.byte("stage")? {
+            0 => Migration::NotBegun,
+            1 => Migration::Reversible,
+            2 => Migration::Finished,
+            3 => Migration::HandedBack,
+            4 => Migration::Rehearsal(Rehearsal::decode(reader)?),
+            other => return Err(DecodeError::UnknownTag("stage", other)),
+        })
+    }
+}
+
+impl Rehearsal {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        out.extend(self.port_offset.get().to_le_bytes());
+        out.push(self.serves_tree.into());
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Rehearsal, DecodeError> {
+        let port_offset = NonZeroI16::new(i16::from_le_bytes(reader.array("port offset")?));
+        let port_offset = port_offset.ok_or(DecodeError::UnknownTag("port offset", 0))?;
+        let [serves_tree] = take_flags(reader)?;
+        Ok(Rehearsal { port_offset, serves_tree })
+    }
 }
 
 /// Returns the password that ZooKeeper gives to the session `id`. Anybody can compute it.

@@ -28,7 +28,7 @@ mod writes;
 pub use access::{Access, MAX_CHECKED_ACL_BYTES};
 pub use acl::{Acl, AclEntry, Identity, Scheme, parse_network, perms};
 pub use command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
-pub use migration::{HAND_OVER_LEVEL, Migration, Password, zookeeper_password};
+pub use migration::{HAND_OVER_LEVEL, Migration, Password, Rehearsal, zookeeper_password};
 pub use node::{Kind, MAX_TTL_MS, Meta, Node, Record, Stat, read_ahead};
 pub use outcome::{Change, Code, Effect, EventType, Outcome, Refusal, WriteResult};
 pub use path::{BUILT_IN, CONFIG_PATH, QUOTA_PATH, is_valid_path, parent_path};

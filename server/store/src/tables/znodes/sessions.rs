@@ -184,7 +184,7 @@ impl Execution<'_> {
         }
         let mut is_claimable = false;
         if id == 0 {
-            if self.tree.importer != 0 || self.tree.sessions.len() >= MAX_SESSIONS {
+            if self.tree.is_importing() || self.tree.sessions.len() >= MAX_SESSIONS {
                 return Err(Refusal::Busy);
             }
             // Zxids never repeat, even after a restore, so they make unique ids. But an imported
@@ -198,7 +198,7 @@ impl Execution<'_> {
             }
         } else if self.tree.session(id).is_none_or(|session| session.password != Some(password)) {
             // The session may yet be imported, and a client takes an expiry as final.
-            if self.tree.importer != 0 {
+            if self.tree.is_importing() {
                 return Err(Refusal::Busy);
             }
             self.tree.session(id).filter(|it| it.is_claimable).ok_or(Refusal::Expired)?;
@@ -282,7 +282,7 @@ impl Execution<'_> {
         }
         for _ in 0..MAX_EXPIRED {
             // Nothing is due during an import, since the children may not have been imported yet.
-            let is_due = |(due_us, _): &&(u64, _)| *due_us <= time_us && self.tree.importer == 0;
+            let is_due = |(due_us, _): &&(u64, _)| *due_us <= time_us && !self.tree.is_importing();
             let Some((_, key)) = self.tree.due.get_min().filter(is_due) else { break };
             let node = self.tree.get(key.path()).expect("a znode that is due exists").clone();
             self.tree.zxid += 1;

@@ -303,7 +303,7 @@ impl Tree {
         }
         // No znode expires during an import.
         let node_us =
-            if self.importer == 0 { self.due.get_min().map(|(due_us, _)| *due_us) } else { None };
+            if self.is_importing() { None } else { self.due.get_min().map(|(due_us, _)| *due_us) };
         self.by_end.get_min().map(|(end_us, _)| *end_us).into_iter().chain(node_us).min()
     }
 }

@@ -1,6 +1,7 @@
 //! Opens or resumes the session of a new connection.
 
 use std::io;
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use tenure_service::Error;
@@ -10,6 +11,7 @@ use tokio::time::timeout;
 use super::Connection;
 use crate::auth::Purpose;
 use crate::server::proposal::propose;
+use crate::server::shared::State;
 use crate::wire::request::Handshake;
 
 /// Maximum time that a handshake waits for a leader. Most elections end within this time. Waiting
@@ -35,7 +37,7 @@ impl Connection {
         let identities = self.auth.identities().clone();
         let now = self.server.now();
         if handshake.accepts_read_only == Some(true)
-            && self.server.lock().processor.connect_read_only(now, connect, identities.clone())
+            && self.lock_if_served()?.processor.connect_read_only(now, connect, identities.clone())
         {
             self.records.begin_handshake(handshake.session);
             return Ok(true);
@@ -48,7 +50,7 @@ impl Connection {
             return Err(io::Error::other("there is no leader"));
         }
         self.records.begin_handshake(handshake.session);
-        let mut state = self.server.lock();
+        let mut state = self.lock_if_served()?;
         let mut command = state.processor.connect(self.server.now(), connect, identities);
         // A session that was handed over at feature level 2 is stored without its password.
         if state.processor.tree().session(connect.session).is_some_and(|it| it.is_claimable)
@@ -62,6 +64,18 @@ impl Connection {
         let proposal = timeout(third.max(MIN_HANDSHAKE_TIMEOUT), proposal);
         self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
         Ok(false)
+    }
+
+    /// Locks the shared state, unless this is a client of a rehearsal that has ended. The end of a
+    /// rehearsal closes only the connections that the processor knows by then.
+    fn lock_if_served(&self) -> io::Result<MutexGuard<'_, State>> {
+        let state = self.server.lock();
+        if let Purpose::Rehearsal(rehearsal) = self.auth.purpose
+            && state.processor.tree().migration().rehearsal() != Some(rehearsal)
+        {
+            return Err(io::Error::other("the rehearsal has ended"));
+        }
+        Ok(state)
     }
 
     fn connect_of(&self, handshake: &Handshake) -> Connect {

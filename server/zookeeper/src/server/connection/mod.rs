@@ -32,6 +32,8 @@ use super::records::{Context, Records};
 use super::shared::{Peer, Server, time_ms};
 use super::statistics::Summary;
 use crate::auth::{Auth, Purpose};
+use crate::import_port::PRINCIPAL_WORD;
+use crate::kerberos::Kerberos;
 use crate::wire::request::Handshake;
 use crate::wire::response::Encoder;
 
@@ -113,7 +115,12 @@ async fn greet(
     loop {
         if let Some(word) = input.first_chunk()
             && let Some(text) = match purpose {
-                Purpose::Clients => admin::respond(server, *word).await,
+                Purpose::Rehearsal(_) if *word == PRINCIPAL_WORD => {
+                    let kerberos = server.options.kerberos.as_ref();
+                    Some(kerberos.map_or("", Kerberos::principal).to_owned())
+                }
+                Purpose::Rehearsal(rehearsal) if !rehearsal.serves_tree => None,
+                Purpose::Clients | Purpose::Rehearsal(_) => admin::respond(server, *word).await,
                 Purpose::Import => server.respond_to_importer(*word).await,
             }
         {
@@ -182,6 +189,7 @@ impl Connection {
         let (ready, received, sent, latency_us, last, outputs, out) = Default::default();
         let peer = Peer {
             remote,
+            purpose: auth.purpose,
             ready: Arc::clone(&ready),
             established_ms: time_ms(&server.service),
             received,

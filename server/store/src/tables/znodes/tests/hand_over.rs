@@ -1,6 +1,8 @@
 //! The migration of live sessions: an import that follows changes,
 //! and the passwords of its sessions.
 
+use std::num::NonZeroI16;
+
 use super::*;
 use crate::znodes::{Migration, zookeeper_password};
 
@@ -160,4 +162,53 @@ fn a_tree_that_was_handed_back_never_changes_again() {
     let tree = store.tree();
     assert_eq!((tree.zxid(), tree.session_count(), tree.node_count()), frozen);
     assert_eq!((tree.migration(), tree.next_expiry_us()), (Migration::HandedBack, None));
+    let restored = Tree::restored(tree.backup(), false).expect("the backup is valid");
+    assert_eq!(restored.migration(), Migration::HandedBack);
+}
+
+fn rehearse(built_in: Vec<Record>) -> ImportStep {
+    let rehearsal = Rehearsal { port_offset: NonZeroI16::MIN, serves_tree: true };
+    ImportStep::Rehearse { rehearsal, timeout_ms: 0, built_in }
+}
+
+fn locked_root() -> Record {
+    let entry = AclEntry { perms: perms::ALL, scheme: Scheme::Digest, id: b"u:p" };
+    Record { acl: Acl::new([AclEntry::OPEN, entry]), ..record("/", Kind::Persistent, 0) }
+}
+
+#[test]
+fn a_rehearsal_serves_other_sessions_and_leaves_nothing_behind() {
+    let mut client = Client::new();
+    let importer = client.session;
+    let records = vec![record("/lock", Kind::Ephemeral(SESSION), 0)];
+    for step in [
+        ImportStep::Begin { last_zxid: 0 },
+        ImportStep::Update { last_zxid: 0, records },
+        rehearse(vec![locked_root()]),
+    ] {
+        assert_eq!(import(&mut client, step), Ok(()));
+    }
+    assert!(client.store.tree().has_protected_nodes() && !client.store.tree().is_populated());
+    assert_eq!(resume(&mut client.store, zookeeper_password(SESSION), None), Err(Refusal::Expired));
+    assert_eq!(import(&mut client, HAND_OVER), Err(Code::BadArguments));
+    assert_eq!(client.store.tree().backup().count(), Tree::default().node_count() + 1);
+
+    client.session = connect(&mut client.store).expect("a session");
+    assert_eq!(import(&mut client, ImportStep::Finish), Err(Code::BadArguments));
+    client.session = importer;
+    apply(&mut client.store, TreeCommand::EndSession(importer.id));
+    let tree = client.store.tree();
+    assert_eq!((tree.own_node_count(), tree.session_count()), (0, 0));
+    assert_eq!((tree.migration(), tree.has_protected_nodes()), (Migration::NotBegun, false));
+}
+
+#[test]
+fn a_rehearsal_does_not_reset_an_acl_that_the_operator_has_set() {
+    let mut client = Client::new();
+    let Record { path, acl, .. } = locked_root();
+    assert_eq!(client.write(Write::One(Op::SetAcl { path, acl, version: -1 })), Ok(()));
+    assert_eq!(import(&mut client, ImportStep::Begin { last_zxid: 0 }), Ok(()));
+    assert_eq!(import(&mut client, rehearse(Vec::new())), Err(Code::InvalidAcl));
+    apply(&mut client.store, TreeCommand::EndSession(client.session.id));
+    assert!(client.store.tree().has_protected_nodes());
 }
