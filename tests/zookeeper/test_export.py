@@ -13,6 +13,7 @@ from tests.harness.processes import CommandFailed, output
 from tests.harness.waiting import eventually
 from tests.harness.zookeeper import Ensemble, four_letter_word
 from tests.zookeeper import wire
+from tests.zookeeper.sites.draw import POM
 from tests.zookeeper.test_import import Writes, assert_tree
 from tests.zookeeper.test_migration import Site, resume
 from tests.zookeeper.tools import kazoo_client, read_tree, zk
@@ -129,3 +130,34 @@ def test_sessions_with_random_passwords_need_a_flag(sandbox):
     start_on_export(zookeeper)
     assert wire.Session(zookeeper.connect_string, resumes=owner).id == 0
     eventually("the lock is free", lambda: "lock" not in zk(zookeeper.connect_string, "ls", "/"))
+
+
+@pytest.mark.parametrize("version", ["3.8.4", "3.9.3"])
+def test_older_releases_start_on_an_export(sandbox, version):
+    site = Site(sandbox, 1)
+    address = site.zookeeper.connect_string
+    session = wire.Session(address, 40_000)
+    session.call(wire.AUTH, 0, "digest", "u:p")
+    session.create("/i")
+    session.create("/owned", mode=wire.EPHEMERAL)
+    site.run("--cutover-command", f"kill -9 {site.zookeeper.pids}")
+    session = resume(address, session)
+    session.call(wire.AUTH, 0, "digest", "u:p")
+    session.exchange(*Writes(1).batch(1000))
+    expected = read_tree(address)
+    seen_zxid = session.exchange((wire.EXISTS, "/", False))[0].zxid
+    site.cluster.members[0].flags.append("--zookeeper-expose-znodes")
+    site.cluster.kill()
+    site.cluster.start()
+    export(site.cluster.members[0], "--extended-types")
+
+    command = site.zookeeper.command
+    command[command.index("-cp") + 1] = programs.class_path(version, POM)
+    start_on_export(site.zookeeper)
+    assert version in four_letter_word(address, "srvr")
+    assert_tree(site.servers[0], expected)
+    resumed = resume(address, session, last_zxid=seen_zxid)
+    assert resumed.id == session.id
+    resumed.call(wire.CLOSE)
+    assert "owned" not in zk(address, "ls", "/")
+    assert "digest mismatch" not in site.servers[0].process.log().lower()

@@ -21,16 +21,19 @@ from tests.zookeeper import wire
 from tests.zookeeper.test_import import Writes, assert_tree
 from tests.zookeeper.tools import kazoo_client, read_tree, zk
 
+# The default would lead into the ports that the kernel gives to outgoing connections.
+PORT_OFFSET = -10_000
+
 
 class Site:
     """A running ensemble, and a cluster that waits to serve at its addresses."""
 
-    def __init__(self, sandbox, size=3, *jvm_options):
+    def __init__(self, sandbox, size=3, *jvm_options, flags=()):
         self.sandbox = sandbox
         options = ["-Dzookeeper.forceSync=no", "-Dznode.container.checkIntervalMs=999999999"]
         self.zookeeper = Ensemble(sandbox, size, *options, *jvm_options).start()
         self.servers = self.zookeeper.members
-        self.cluster = Cluster(sandbox, size, zookeeper=True)
+        self.cluster = Cluster(sandbox, size, *flags, zookeeper=True)
         self.import_address = sandbox.address()
         for member, server in zip(self.cluster.members, self.servers, strict=True):
             member.zookeeper_address = server.zookeeper_address
@@ -47,6 +50,7 @@ class Site:
             self.servers[0].data_dir / "zoo.cfg",
             # The servers share a host, so zoo.cfg has the port of only one.
             f"--zookeeper={self.zookeeper.connect_string}",
+            f"--rehearsal-port-offset={PORT_OFFSET}",
             *arguments,
             *directories,
         ]

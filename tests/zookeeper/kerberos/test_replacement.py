@@ -4,6 +4,7 @@ import pytest
 
 from tests.harness import programs
 from tests.harness.certificates import Certificates
+from tests.harness.processes import CommandFailed
 from tests.harness.waiting import eventually
 from tests.harness.zookeeper import Ensemble, four_letter_word
 from tests.zookeeper import wire
@@ -13,6 +14,7 @@ from tests.zookeeper.stores import convert, tls_settings, write_stores
 from tests.zookeeper.test_applications import Kafka
 from tests.zookeeper.test_conversion import NETTY
 from tests.zookeeper.test_export import start_on_export
+from tests.zookeeper.test_migration import PORT_OFFSET
 from tests.zookeeper.tools import zk
 
 NETTY_CLIENT = "org.apache.zookeeper.ClientCnxnSocketNetty"
@@ -29,7 +31,8 @@ def owners(address):
 @pytest.mark.timeout(1800)
 def test_kafka_and_a_leader_latch_keep_their_sessions(sandbox, monkeypatch):
     realm = Realm(sandbox, monkeypatch)
-    stores = write_stores(Certificates(sandbox.path), "jks")
+    certificates = Certificates(sandbox.path)
+    stores = write_stores(certificates, "jks")
     tls = tls_settings("ssl", stores)
     config = tls | tls_settings("ssl.quorum", stores)
     config |= {"sslQuorum": "true", "client.portUnification": "true", "serverCnxnFactory": NETTY}
@@ -80,6 +83,14 @@ def test_kafka_and_a_leader_latch_keep_their_sessions(sandbox, monkeypatch):
         *(it.data_dir for it in zookeeper.members),
     ]
     migrate += ["--config", zookeeper.members[0].data_dir / "zoo.cfg"]
+    migrate += [f"--rehearsal-port-offset={PORT_OFFSET}"]
+    with pytest.raises(CommandFailed, match=r"nothing has been changed.*over TLS"):
+        zk(*migrate, "--dry-run")
+    migrate += ["--ca-file", certificates.ca, "--cert-file", certificates.cert]
+    migrate += ["--key-file", certificates.key]
+    with pytest.raises(CommandFailed, match=r"nothing has been changed.*--keytab"):
+        zk(*migrate, "--dry-run")
+    migrate += ["--keytab", realm.keytab]
     print(zk(*migrate, "--dry-run"))
     stop = f"kill -9 {zookeeper.pids.replace(',', ' ')}; sleep 1"
     print(zk(*migrate, "--cutover-command", stop))
