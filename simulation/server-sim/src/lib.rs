@@ -6,9 +6,10 @@
 //! checks the responses that it gets. See docs/internals/server-simulation.md.
 //!
 //! The modules, from the bottom up, are `plan` (the choices of a seed), `server` (a supervised
-//! process), `cluster`, `faults`, `clients`, `backup`, `bad_links`, `operator`, and `script` (the
-//! sequence of a run). The rules and some of the clients are in `tenure-workload`. The
-//! [`fault_map`] runs single faults instead of seeds, and compares what clients see with a control.
+//! process), `cluster`, `faults`, `clients`, `backup`, `bad_links`, `operator`, `zookeeper_move`,
+//! and `script` (the sequence of a run). The rules and some of the clients are in
+//! `tenure-workload`. The [`fault_map`] runs single faults instead of seeds, and compares what
+//! clients see with a control.
 #![forbid(unsafe_code)]
 #![expect(
     clippy::same_functions_in_if_condition,
@@ -32,6 +33,7 @@ mod platform;
 mod run;
 mod script;
 mod server;
+mod zookeeper_move;
 
 pub use coverage::{Coverage, MissingPair};
 pub use plan::Plan;

@@ -73,6 +73,8 @@ kinds! {
         Leases,
         ZooKeeper,
         LinearizableZnodeReads,
+        /// The cluster begins by taking over from ZooKeeper, and in the end hands the znodes back.
+        ZooKeeperMove,
         GreedyClients,
         PatientClients,
         /// Clients hold locks, and keep their leases and sessions even across recoveries that may
@@ -329,7 +331,7 @@ impl Feature {
     fn percent(self) -> u64 {
         match self {
             Self::EarlyCommit | Self::CorruptCheck | Self::LinearizableZnodeReads => 70,
-            Self::Backup => 60,
+            Self::Backup | Self::ZooKeeperMove => 60,
             Self::Watches
             | Self::PatientClients
             | Self::LockHolders
@@ -361,7 +363,7 @@ impl Feature {
     }
 
     pub(crate) fn prerequisite(self) -> Option<Feature> {
-        if self == Self::LinearizableZnodeReads {
+        if matches!(self, Self::LinearizableZnodeReads | Self::ZooKeeperMove) {
             return Some(Self::ZooKeeper);
         }
         if self == Self::RootPassword {
@@ -406,12 +408,6 @@ impl Mistake {
 }
 
 impl Disaster {
-    /// Whether the recovery keeps the idempotency keys of the writes that it keeps. A restore
-    /// forgets all keys.
-    pub(crate) fn keeps_idempotency_keys(self) -> bool {
-        !matches!(self, Self::Restored | Self::RestoredDifferently | Self::RestoredFromBucket)
-    }
-
     pub(crate) fn fits(self, members: usize) -> bool {
         match self {
             Self::RestoredFromBucket | Self::AllRolledBack | Self::AllForced => true,

@@ -25,6 +25,7 @@ use crate::coverage::Event;
 use crate::faults::{self, lasting};
 use crate::operator::{self, DeclaredOperator, RecoveryOperator};
 use crate::plan::{Bootstrap, Feature, Plan, Step};
+use crate::zookeeper_move;
 
 pub(crate) async fn run(cluster: Rc<Cluster>) {
     let plan = &cluster.plan;
@@ -34,6 +35,9 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     let declared = DeclaredOperator::new(&cluster, &recovery);
 
     let mut epoch = Box::pin(bootstrap(&cluster, &recovery, &declared)).await;
+    if cluster.uses(Feature::ZooKeeperMove) {
+        Box::pin(zookeeper_move::take_over(&cluster)).await;
+    }
     for &step in &plan.steps {
         faults::inject_and_check(&cluster, cluster.time_up_to(4000)).await;
         declared.begin_step().await;
@@ -43,7 +47,6 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
             Step::Declared(operation) if operation.is_recovery() => {
                 epoch.finish(&cluster).await;
                 during_disaster(&cluster, declared.perform(operation)).await;
-                cluster.keyed_writes.take();
                 epoch = Epoch::restart(&cluster).await;
             }
             Step::Declared(operation) => Box::pin(declared.perform(operation)).await,
@@ -56,9 +59,6 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
             Step::Disaster(disaster) => {
                 epoch.finish(&cluster).await;
                 during_disaster(&cluster, recovery.recover_from(disaster)).await;
-                if !disaster.keeps_idempotency_keys() {
-                    cluster.keyed_writes.take();
-                }
                 epoch = Epoch::restart(&cluster).await;
             }
         }
@@ -89,6 +89,9 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
     }
     if let Some(backup) = backup {
         Box::pin(backup.finish()).await;
+    }
+    if plan.has(Feature::ZooKeeperMove) {
+        Box::pin(zookeeper_move::hand_back(&cluster)).await;
     }
     clients::check_released(&cluster).await;
     cluster.report.verdict(Rule::MembersConverge, compare(&cluster.members()).await);

@@ -37,6 +37,7 @@ pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) const METRICS_PORT: u16 = 2381;
 const STATUS_PORT: u16 = 2382;
 pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
+pub(crate) const IMPORT_PORT: u16 = 2378;
 /// The memory limit with which a machine begins.
 pub(crate) const MEMORY_BYTES: u64 = 32 << 20;
 /// The name and the password of the administrator.
@@ -54,6 +55,11 @@ fn address(index: usize) -> Ipv4Addr {
 /// Returns the HTTP URL of a port on the server with the given index.
 pub(crate) fn url(index: usize, port: u16) -> Url {
     format!("http://{}:{port}", address(index)).parse().expect("a URL")
+}
+
+/// Returns the address of a port for ZooKeeper's protocol on the server with the given index.
+pub(crate) fn zookeeper_address(index: usize, port: u16) -> tenure_zookeeper::Address {
+    format!("{}:{port}", address(index)).parse().expect("an address")
 }
 
 /// A way to end a server process from outside: SIGTERM, or a crash of the process or the machine.
@@ -80,6 +86,8 @@ pub(crate) struct Server {
     bootstrap_despite_backup: Cell<bool>,
     /// Whether the next process starts with `--force-new-cluster`.
     pub(crate) force_new_cluster: Cell<bool>,
+    /// Whether the next process starts with `--listen-zookeeper-import-url`.
+    pub(crate) awaits_import: Cell<bool>,
     /// Whether the server is a read replica.
     pub(crate) is_read_replica: Cell<bool>,
     /// The `--name` of the next process, if it is not that of the server.
@@ -141,6 +149,7 @@ impl Server {
             bootstrap_with_majority: false.into(),
             bootstrap_despite_backup: plan.has(Feature::SharedBucket).into(),
             force_new_cluster: false.into(),
+            awaits_import: (plan.has(Feature::ZooKeeperMove) && index < plan.members).into(),
             is_read_replica: false.into(),
             member_name: None.into(),
             keep_leases: false.into(),
@@ -462,8 +471,7 @@ impl Server {
         };
         let founders: Vec<String> =
             founders.map(|at| format!("n{}={}", at + 1, url(at, PEER_PORT))).collect();
-        let zookeeper =
-            format!("{}:{ZOOKEEPER_PORT}", address(self.index)).parse().expect("an address");
+        let import_url = zookeeper_address(self.index, IMPORT_PORT);
         let memory_bytes = self.memory_bytes.clone();
         let probe = move || Some(memory_bytes.load(Ordering::Relaxed));
         let name = self.member_name.borrow().clone().unwrap_or_else(|| self.name());
@@ -512,10 +520,11 @@ impl Server {
             snapshot_count: self.plan.snapshot_count * self.snapshot_scale(),
             snapshot_catchup_entries: self.catch_up_entries(),
             listen_zookeeper_urls: if self.plan.has(Feature::ZooKeeper) {
-                vec![zookeeper]
+                vec![zookeeper_address(self.index, ZOOKEEPER_PORT)]
             } else {
                 Vec::new()
             },
+            listen_zookeeper_import_url: self.awaits_import.get().then_some(import_url),
             zookeeper: tenure_zookeeper::Options {
                 linearizable_reads: self.plan.has(Feature::LinearizableZnodeReads),
                 // A znode has an ACL, and the operator does not always log in.

@@ -42,6 +42,8 @@ rules! {
     ZxidNeverFalls = "zxid-never-falls",
     SyncSeesAll = "sync-sees-all",
     SessionNotEarly = "session-not-early",
+    OneSystemServes = "one-system-serves",
+    MoveKeepsTree = "move-keeps-tree",
     ServingMemberListed = "serving-member-listed",
     PrefixUsage = "prefix-usage",
     HolderIsFound = "holder-is-found",

@@ -96,6 +96,7 @@ fn rules_of(feature: Feature) -> &'static [Rule] {
         Feature::Leases => &[Rule::LeaseNotEarly, Rule::LockExclusive, Rule::ExecutedAtMostOnce],
         Feature::ZooKeeper => &[Rule::SessionOrder, Rule::ZxidNeverFalls, Rule::SessionNotEarly],
         Feature::LinearizableZnodeReads => &[Rule::SyncSeesAll],
+        Feature::ZooKeeperMove => &[Rule::OneSystemServes, Rule::MoveKeepsTree],
         Feature::GreedyClients => &[Rule::Budgets, Rule::LargeResponses],
         Feature::PatientClients => &[Rule::ReadSeesWrites],
         Feature::LockHolders => &[Rule::OneHolderAfterRecovery],
