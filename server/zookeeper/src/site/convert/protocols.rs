@@ -78,6 +78,9 @@ impl Converter<'_> {
             offer.tls13_suites = newer;
             offer.suites = Some(older);
             offer.setting = suites;
+        } else if !self.version.has(&[(9, 2)]) {
+            // The default suites of these releases are all for TLS 1.2.
+            offer.tls13 = false;
         }
         if !offer.tls12 && !offer.tls13 {
             return Err(format!(

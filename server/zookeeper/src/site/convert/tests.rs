@@ -329,7 +329,10 @@ fn versions_and_suites_of_tls_are_carried_over() {
     let site = |lines| Site::new(&[SECURE, TRUST, lines].concat());
     let gcm = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
     site("ssl.enabledProtocols=TLSv1.3").gives(&[("tls-min-version", "TLS1.3")]);
-    site("ssl.protocol=TLSv1.3").version("3.8.4").gives(&[("tls-min-version", "TLS1.3")]);
+    let only_newer = "ssl.protocol=TLSv1.3\nssl.ciphersuites=TLS_AES_128_GCM_SHA256";
+    site(only_newer).version("3.8.4").gives(&[("tls-min-version", "TLS1.3")]);
+    let both = site("ssl.enabledProtocols=TLSv1.2,TLSv1.3").version("3.8.4");
+    both.gives(&[("tls-max-version", "TLS1.2")]);
     site("").version("3.9.3").gives(&[("tls-min-version", "TLS1.3")]);
     site("ssl.protocol=TLSv1.3").gives(&[("tls-min-version", "")]);
     let suites = format!("ssl.ciphersuites={gcm},TLS_RSA_WITH_AES_128_CBC_SHA");
