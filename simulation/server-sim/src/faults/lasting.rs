@@ -78,6 +78,11 @@ pub(crate) async fn disturb_bucket(cluster: Rc<Cluster>) {
         cluster.bucket.set_health(health);
         cluster.pause(12_000).await;
         cluster.bucket.set_health(Health::Good);
+        // A bootstrap has to list the bucket, so a series of outages could put it off without end.
+        while cluster.epoch.get() == 1 && cluster.servers.iter().all(|it| it.member_id().is_none())
+        {
+            sleep(RETRY_DELAY).await;
+        }
     }
 }
 
