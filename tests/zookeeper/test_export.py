@@ -89,6 +89,7 @@ def test_there_and_back_with_all_znodes_and_sessions(sandbox):
         assert "tenure" not in four_letter_word(address, "srvr")
         for server in site.servers:
             assert_tree(server, expected)
+            assert ":0:1:" not in zk(server.zookeeper_address, "get", "/zookeeper/config")
         assert resume(address, old).id == old.id
         resumed = resume(address, new, last_zxid=seen_zxid)
         assert resumed.id == new.id
@@ -100,6 +101,11 @@ def test_there_and_back_with_all_znodes_and_sessions(sandbox):
         resumed.call(wire.CLOSE)
         assert client.retry(client.sync, "/") and client.exists("/new") is None
     first.ctl(ROOT, "put", "etcd's clients", "are still served")
+
+    site.cluster.kill()
+    site.prepare_cluster(prefix="again")
+    site.run("--cutover-command", f"kill -9 {site.zookeeper.pids.replace(',', ' ')}")
+    assert "old" in zk(address, "ls", "/")
 
 
 def test_sessions_with_random_passwords_need_a_flag(sandbox):

@@ -33,7 +33,11 @@ class Site:
         options = ["-Dzookeeper.forceSync=no", "-Dznode.container.checkIntervalMs=999999999"]
         self.zookeeper = Ensemble(sandbox, size, *options, *jvm_options).start()
         self.servers = self.zookeeper.members
-        self.cluster = Cluster(sandbox, size, *flags, zookeeper=True)
+        self.prepare_cluster(*flags)
+
+    def prepare_cluster(self, *flags, **options):
+        sandbox = self.sandbox
+        self.cluster = Cluster(sandbox, len(self.servers), *flags, zookeeper=True, **options)
         self.import_address = sandbox.address()
         for member, server in zip(self.cluster.members, self.servers, strict=True):
             member.zookeeper_address = server.zookeeper_address

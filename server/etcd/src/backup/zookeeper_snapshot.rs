@@ -9,7 +9,7 @@ use adler2::Adler32;
 use bytes::BufMut;
 use tenure_api::pb::tenurepb::ExportZnodesResponse;
 use tenure_service::Error;
-use tenure_store::znodes::{Kind, Node, Tree};
+use tenure_store::znodes::{CONFIG_PATH, Kind, Meta, Node, Tree};
 
 use super::chunks::{CHUNK_BYTES, Sink};
 
@@ -94,11 +94,17 @@ fn encoded_acl(node: &Node) -> Option<Vec<u8>> {
 
 fn put_node(node: &Node, acl_key: i64, out: &mut Vec<u8>) {
     put_bytes(if node.path() == b"/" { b"" } else { node.path() }, out);
+    let mut meta = node.meta();
     match node.data() {
+        // This znode lists the members of this cluster. A leader of ZooKeeper would serve that
+        // list to its clients.
+        _ if node.path() == CONFIG_PATH => {
+            put_bytes(b"", out);
+            meta = Meta { mzxid: 0, mtime: 0, ..meta };
+        }
         Some(data) => put_bytes(data, out),
         None => out.put_i32(-1),
     }
-    let meta = node.meta();
     for long in [acl_key, meta.czxid, meta.mzxid, meta.ctime, meta.mtime] {
         out.put_i64(long);
     }
