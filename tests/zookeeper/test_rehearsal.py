@@ -51,10 +51,14 @@ def test_clients_try_a_copy_that_is_thrown_away(sandbox):
     rehearsal = sandbox.start("killed", *site.command("--rehearse"))
     rehearsal.wait_for_log("try your clients there")
     zk(trials[0], "create", "/stray")
+    stop = f"kill -9 {site.zookeeper.pids.replace(',', ' ')}"
+    with pytest.raises(CommandFailed, match="is rehearsing"):
+        site.run("--cutover-command", stop)
+    assert "can be started again" in zk(site.import_address, "abort")
     rehearsal.kill()
+    eventually("the ports close", lambda: all(is_closed(it) for it in trials))
     expected = read_tree(address)
-    report = site.run("--cutover-command", f"kill -9 {site.zookeeper.pids.replace(',', ' ')}")
-    assert "a rehearsal is still open" in report
+    site.run("--cutover-command", stop)
     assert_tree(site.servers[0], expected)
 
 

@@ -77,7 +77,8 @@ pub(super) struct MigrateArguments {
     /// copy is then thrown away
     #[arg(long, conflicts_with_all = ["dry_run", "cutover_command", "skip_rehearsal"])]
     rehearse: bool,
-    /// The distance of the rehearsal's ports from ZooKeeper's client ports
+    /// The distance of the rehearsal's ports from ZooKeeper's client ports: from -32768 to 32767,
+    /// and not 0
     #[arg(long, value_name = "NUMBER", default_value = "10000", allow_negative_numbers = true)]
     rehearsal_port_offset: NonZeroI16,
     /// The keytab with which the rehearsal logs in, if the members accept Kerberos [default: the
@@ -191,7 +192,11 @@ pub(super) async fn run(
             site.report_success();
             return Ok(());
         }
-        (Verdict::Unchanged, None) => return estimate_pause(site, &ending.ahead),
+        (Verdict::Unchanged, None) => {
+            estimate_pause(site, &ending.ahead).context(UNCHANGED)?;
+            stdout::print_line("the dry run has passed, and its import is undone");
+            return Ok(());
+        }
         (Verdict::Unchanged, Some(why)) if site.is_rehearsal_open && why == INTERRUPTED => {
             stdout::print_line("the rehearsal has ended, and its tree is thrown away");
             return Ok(());
@@ -388,9 +393,8 @@ fn estimate_pause(site: Site<'_>, ahead: &Ahead) -> anyhow::Result<()> {
         )
     })?;
     stdout::print_line(&format!(
-        "the shortest timeout of {} sessions is {timeout:?}, which leaves {left:.1?} for the \
-         cutover command",
-        database.session_count()
+        "the shortest session timeout is {timeout:?}, which leaves {left:.1?} for the cutover \
+         command"
     ));
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tenure_console::ReadZnode;
@@ -194,7 +194,10 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
         return migrated.map(|()| Vec::new());
     }
     if let ZkCommand::Export(export) = command {
-        return runtime()?.block_on(export.run()).map(|()| Vec::new()).map_err(anyhow::Error::msg);
+        let exported = runtime()?.block_on(export.run());
+        // `main` adds the prefix again.
+        let message = |text: String| anyhow!("{}", text.trim_start_matches("Error: "));
+        return exported.map(|()| Vec::new()).map_err(message);
     }
     if let ZkCommand::Abort = command {
         return runtime()?.block_on(migrate::abort(arguments)).map(|()| Vec::new());

@@ -3,6 +3,7 @@
 //! The last request of an import may be committed long after it was sent. Only the importer's
 //! session can send it, and no other session begins while that one imports. So a new session is a
 //! fence: once it is committed, the import has either completed or been undone, for good.
+//! Other sessions can begin during a rehearsal, but that import can never complete.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -51,11 +52,15 @@ impl Members {
     /// Fails with a message for the operator.
     pub async fn check(&self) -> Result<(), String> {
         for address in &self.import_ports {
-            if self.state_of(address).await? == OUTDATED {
-                return Err(
-                    "the cluster has not begun yet, or has members older than 0.3.0".to_owned()
-                );
-            }
+            let obstacle = match self.state_of(address).await? {
+                OUTDATED => "the cluster has not begun yet, or has members older than 0.3.0",
+                REHEARSING => {
+                    "another `zk migrate` is rehearsing: end it, or wait eleven seconds if it was \
+                     killed"
+                }
+                _ => continue,
+            };
+            return Err(obstacle.to_owned());
         }
         Ok(())
     }
@@ -93,10 +98,7 @@ impl Members {
     }
 
     async fn has_taken_over(&self, address: &Address) -> Result<bool, String> {
-        match self.state_of(address).await? {
-            REHEARSING => Err("a rehearsal is still open".to_owned()),
-            state => Ok(state == SERVING),
-        }
+        Ok(self.state_of(address).await? == SERVING)
     }
 
     async fn state_of(&self, address: &Address) -> Result<&'static str, String> {

@@ -90,7 +90,7 @@ fn explain(error: &ClientError) -> ImportError {
         }
         Some(Code::NodeExists) => {
             "the cluster has other sessions: stop its ZooKeeper clients, and wait for their \
-                 timeout"
+                 timeout, which is eleven seconds for an interrupted command"
                 .to_owned()
         }
         Some(Code::QuotaExceeded) => "the tree does not fit: raise --quota-backend-bytes or \
