@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use crate::plan::Feature::{BucketDenying, BucketDown, BucketFlaky, BucketSlow};
+use crate::plan::Feature::{BucketDenying, BucketDown, BucketFlaky, BucketSlow, BucketTearing};
 use crate::plan::{Feature, Plan};
 use crate::platform::{ControlPlane, SimulatedPlatform};
 
@@ -418,7 +418,7 @@ impl Server {
                 }
             }
             Backup(_) => {
-                let faults = [BucketDown, BucketFlaky, BucketDenying, BucketSlow];
+                let faults = [BucketDown, BucketFlaky, BucketDenying, BucketSlow, BucketTearing];
                 let may_fail = faults.into_iter().any(|fault| self.plan.has(fault));
                 self.report.require(may_fail, Rule::MemberRuns, what);
             }
