@@ -259,5 +259,6 @@ async fn the_job_of_a_stopped_holder_ends_before_the_next_one_begins() {
     let mut next = setup.start("lock job", "! kill -0 $(cat one)");
     assert!(next.ended().await.success(), "two jobs run at once");
     first.signal(Signal::CONT);
-    assert!(!first.ended().await.success() && first.log().ends_with("Error: session expired\n"));
+    assert!(!first.ended().await.success(), "{}", first.log());
+    assert!(first.log().ends_with("Error: session expired\n"), "{}", first.log());
 }
