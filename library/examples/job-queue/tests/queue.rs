@@ -205,6 +205,10 @@ fn the_leader_task_goes_on_after_each_member_was_killed() {
     let directory = TempDir::new().unwrap();
     let variables = [("REPORT_SECONDS", "1")];
     let mut members = start_all(&directory, V1, &variables);
+    // The first election needs all founders.
+    for member in &members {
+        member.queue();
+    }
     for number in 0..3 {
         members[number].kill();
         let survivor = &members[(number + 1) % 3];
