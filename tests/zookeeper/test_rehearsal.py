@@ -91,3 +91,18 @@ def test_a_rehearsal_that_was_not_asked_for_reveals_nothing(sandbox):
     session = eventually("the port opens", lambda: wire.Session(moved(address)))
     assert session.error_of(wire.GET_DATA, "/a", False) != 0
     assert four_letter_word(moved(address), "srvr") == ""
+
+
+def test_a_port_that_is_open_from_the_start_never_serves_the_copy(sandbox):
+    site = Site(sandbox)
+    zk(site.servers[0].zookeeper_address, "create", "/a", "real")
+    member = site.cluster.members[2]
+    member.kill()
+    member.flags = [it for it in member.flags if "import-url" not in it]
+    member.zookeeper_address = sandbox.address()
+    site.cluster.start()
+    # The rehearsal stays open while it waits for this member's other port.
+    sandbox.start("migrate", *site.command("--dry-run"))
+    eventually("the port opens", lambda: wire.Session(moved(site.servers[0].zookeeper_address)))
+    with pytest.raises(ConnectionError):
+        wire.Session(member.zookeeper_address).call(wire.GET_DATA, "/a", False)

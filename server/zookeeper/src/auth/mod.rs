@@ -35,6 +35,18 @@ pub(crate) enum Purpose {
     Rehearsal(Rehearsal),
 }
 
+impl Purpose {
+    /// Whether the port may have sessions while the tree is that of `rehearsal`, or the real one.
+    /// A client must never mistake the one for the other.
+    pub(crate) fn serves(self, rehearsal: Option<Rehearsal>) -> bool {
+        match self {
+            Purpose::Clients => rehearsal.is_none(),
+            Purpose::Import => true,
+            Purpose::Rehearsal(own) => rehearsal == Some(own),
+        }
+    }
+}
+
 /// The authentication state of one connection. It does not belong to the session: a client
 /// authenticates again after it reconnects.
 pub(crate) struct Auth {

@@ -184,10 +184,10 @@ impl State {
         }
     }
 
-    /// Closes the connections of a rehearsal's clients, which must never see the real tree.
-    fn end_rehearsal(&mut self, rehearsal: Rehearsal) {
-        let purpose = Purpose::Rehearsal(rehearsal);
-        for (&id, _) in self.peers.iter().filter(|(_, peer)| peer.purpose == purpose) {
+    /// Closes the connections at the ports that do not serve the current tree.
+    fn close_unserved(&mut self) {
+        let rehearsal = self.processor.tree().migration().rehearsal();
+        for (&id, _) in self.peers.iter().filter(|(_, peer)| !peer.purpose.serves(rehearsal)) {
             self.processor.close(id);
         }
     }
@@ -386,10 +386,8 @@ impl Server {
                     let before = state.processor.tree().clone();
                     state.processor.advance(batch.iter().flat_map(TreeUpdate::outcomes), tree);
                     batch.iter().flat_map(TreeUpdate::outcomes).for_each(|it| state.on_outcome(it));
-                    if let Some(rehearsal) = before.migration().rehearsal()
-                        && state.processor.tree().migration() != before.migration()
-                    {
-                        state.end_rehearsal(rehearsal);
+                    if state.processor.tree().migration() != before.migration() {
+                        state.close_unserved();
                     }
                     state.report_slow_watchers(&self.service);
                     state.wake();

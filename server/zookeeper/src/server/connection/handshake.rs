@@ -66,14 +66,12 @@ impl Connection {
         Ok(false)
     }
 
-    /// Locks the shared state, unless this is a client of a rehearsal that has ended. The end of a
-    /// rehearsal closes only the connections that the processor knows by then.
+    /// Locks the shared state, unless the tree is not for this port. The beginning and the end of a
+    /// rehearsal close only the connections that the processor knows by then.
     fn lock_if_served(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.server.lock();
-        if let Purpose::Rehearsal(rehearsal) = self.auth.purpose
-            && state.processor.tree().migration().rehearsal() != Some(rehearsal)
-        {
-            return Err(io::Error::other("the rehearsal has ended"));
+        if !self.auth.purpose.serves(state.processor.tree().migration().rehearsal()) {
+            return Err(io::Error::other("a rehearsal has begun or ended"));
         }
         Ok(state)
     }
