@@ -195,9 +195,7 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
     }
     if let ZkCommand::Export(export) = command {
         let exported = runtime()?.block_on(export.run());
-        // `main` adds the prefix again.
-        let message = |text: String| anyhow!("{}", text.trim_start_matches("Error: "));
-        return exported.map(|()| Vec::new()).map_err(message);
+        return exported.map(|()| Vec::new()).map_err(|why| anyhow!(why));
     }
     if let ZkCommand::Abort = command {
         return runtime()?.block_on(migrate::abort(arguments)).map(|()| Vec::new());

@@ -43,9 +43,13 @@ pub struct ZnodeExport {
 impl ZnodeExport {
     /// Runs the command. An error is a message for the user.
     pub async fn run(&self) -> Result<(), String> {
+        self.export().await.map_err(|failure| failure.message.unwrap_or_default())
+    }
+
+    async fn export(&self) -> Result<(), Failure> {
         let started = Instant::now();
         let trial = self.try_out().await;
-        let trial = trial.map_err(|why| format!("{why}\nThis run has changed nothing."))?;
+        let trial = trial.map_err(|why| why.followed_by("This run has changed nothing."))?;
         let [from, to] = [TRIAL_DIRECTORY, FINAL_DIRECTORY].map(|name| self.output.join(name));
         let report = if self.dry_run {
             let summary = summary(&trial, &from);
@@ -58,11 +62,11 @@ impl ZnodeExport {
                 Ok::<_, Failure>(last)
             };
             let last = exported.await.map_err(|why| {
-                format!("{why}\nThe cluster may have stopped serving: repeat this command.")
+                why.followed_by("The cluster may have stopped serving: repeat this command.")
             })?;
             format!("{}. The cluster no longer serves ZooKeeper's clients\n", summary(&last, &to))
         };
-        print(report.as_bytes()).map_err(|failure| failure.to_string())
+        print(report.as_bytes())
     }
 
     async fn try_out(&self) -> Result<ExportZnodesResponse, Failure> {
