@@ -78,9 +78,12 @@ impl Converter<'_> {
             offer.tls13_suites = newer;
             offer.suites = Some(older);
             offer.setting = suites;
-        } else if !self.version.has(&[(9, 2)]) {
-            // The default suites of these releases are all for TLS 1.2.
+        } else if offer.tls13 && !self.version.has(&[(9, 2)]) {
             offer.tls13 = false;
+            self.note(format!(
+                "like this release without {suites}, whose default suites are all for TLS 1.2, the \
+                 member has no TLS 1.3; remove tls-max-version to allow it"
+            ));
         }
         if !offer.tls12 && !offer.tls13 {
             return Err(format!(
