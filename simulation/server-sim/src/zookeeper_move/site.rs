@@ -123,8 +123,10 @@ impl Source for Site {
                 Mishap::Kill => signals.kill.notify_one(),
                 Mishap::ResetConnections => machine.reset_connections(),
                 Mishap::CrashMembers => {
-                    for server in cluster.servers.iter().filter(|_| random.percent(60)) {
-                        server.interrupt(Signal::Kill(Crash::Power), cluster.time_up_to(4000));
+                    for server in &cluster.servers {
+                        if random.percent(60) {
+                            server.interrupt(Signal::Kill(Crash::Power), cluster.time_up_to(4000));
+                        }
                     }
                 }
             }
