@@ -26,6 +26,9 @@ use crate::server::{Server, Signal};
 /// The number of percentage points by which fewer puts, or fewer reads, may succeed than in the
 /// control.
 const TOLERANCE_PERCENT: usize = 15;
+/// The two bandwidths from which a trial derives its links and its load.
+const SLOW_BYTES_PER_S: u64 = 62_500;
+const FAST_BYTES_PER_S: u64 = 125_000;
 /// The time in which the cluster must replace a leader that cannot replicate.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// The time that leader placement takes to measure a change, and to act on it.
@@ -61,12 +64,18 @@ pub(crate) async fn check(cluster: &Cluster, kind: BadLinks) {
         cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "a leader", leader).await;
     let mut followers = cluster.shuffled();
     followers.retain(|server| server.index != leader.index);
+    let mut bytes_per_s = random.pick(&[SLOW_BYTES_PER_S, FAST_BYTES_PER_S]);
+    if kind == BadLinks::ThinAfterTransfer {
+        // The backlog needs spare bandwidth. On the slower link, the follower's own puts and its
+        // acknowledgements of the other clients' entries can take all of it.
+        bytes_per_s = FAST_BYTES_PER_S;
+    }
     let trial = Trial {
         cluster,
         kind,
         leader,
         followers,
-        bytes_per_s: random.pick(&[62_500, 125_000]),
+        bytes_per_s,
         stagger: Duration::from_millis(random.pick(&[0, 1500])),
         victim: cluster.any_member(),
     };
