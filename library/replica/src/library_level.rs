@@ -15,11 +15,11 @@ pub struct LibraryLevel(pub u8);
 impl LibraryLevel {
     /// The level of versions 0.1 and 0.2.
     pub const FIRST: LibraryLevel = LibraryLevel(1);
-    /// The level from which commands have fingerprints, idempotency keys have owners, and
-    /// checkpoints store the keys incrementally.
-    pub const FINGERPRINTS: LibraryLevel = LibraryLevel(2);
+    /// The level of version 0.3. Commands have fingerprints and a wall-clock time, idempotency keys
+    /// have owners and are stored incrementally, and the cluster knows its migrations' checksums.
+    pub const SECOND: LibraryLevel = LibraryLevel(2);
     /// The highest level that this version implements.
-    pub const LATEST: LibraryLevel = LibraryLevel::FINGERPRINTS;
+    pub const LATEST: LibraryLevel = LibraryLevel::SECOND;
 
     /// Returns the checksum that a member publishes for this level and the checksum of its schema.
     ///

@@ -296,7 +296,7 @@ impl<Old: Testable, New: Testable> Application for Clients<'_, Old, New> {
             let time = self.checker.new.time_at(self.checker.commit_index());
             self.names.push(Name::new(session, command.clone(), time));
         }
-        let has_fingerprint = process.replica.library_level() >= LibraryLevel::FINGERPRINTS;
+        let has_fingerprint = process.replica.library_level() >= LibraryLevel::SECOND;
         let send = |name: usize| self.names[name].send(&command, has_fingerprint);
         let Some(conditions) = name.map_or(Some(Conditions::default()), send) else {
             return Ok(());

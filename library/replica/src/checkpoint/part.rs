@@ -99,8 +99,8 @@ pub(crate) fn save(
         writer.block.put_u64_le(state.database.stamp.hash);
     }
     state.cluster.encode(&mut writer.block);
-    let has_sessions = level >= LibraryLevel::FINGERPRINTS || !state.sessions.is_empty();
-    if level >= LibraryLevel::FINGERPRINTS {
+    let has_sessions = level >= LibraryLevel::SECOND || !state.sessions.is_empty();
+    if level >= LibraryLevel::SECOND {
         writer.block.put_u64_le(keys_since.0);
     } else {
         writer.block.extend(has_sessions.then_some(1));
@@ -301,7 +301,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let index = Index(input.try_get_u64_le().ok()?);
             let hash = if machine_type.has_database { input.try_get_u64_le().ok()? } else { 0 };
             let cluster = ClusterState::decode(&mut input)?;
-            let keys_since = if cluster.library_level >= LibraryLevel::FINGERPRINTS {
+            let keys_since = if cluster.library_level >= LibraryLevel::SECOND {
                 u64::from_le_bytes(input.try_into().ok()?)
             } else {
                 matches!(input, [] | [1]).then_some(0)?

@@ -65,7 +65,7 @@ pub(crate) fn kept_segments(segments: &[Segment], state: &State, max_dead_bytes:
     let Some(last) = segments.last() else { return 0 };
     let State { machine, sessions, .. } = state;
     let key_bytes = sessions.saved_key_bytes(Index(0));
-    let is_mostly_keys = state.cluster.library_level >= LibraryLevel::FINGERPRINTS
+    let is_mostly_keys = state.cluster.library_level >= LibraryLevel::SECOND
         && !machine.has_incremental_snapshots()
         && 2 * key_bytes > segments[0].len_bytes;
     let can_follow = |segment: &Segment| is_mostly_keys || machine.can_save_changes(segment.cursor);

@@ -94,7 +94,7 @@ fn assert_checkpoint_unchanged(library_level: LibraryLevel) {
 
 #[test]
 fn the_records_of_saved_keys_never_change() {
-    let state = states(LibraryLevel::FINGERPRINTS).pop().expect("there are states");
+    let state = states(LibraryLevel::SECOND).pop().expect("there are states");
     let records: Vec<_> = state.saved_keys().records().collect();
     assert_eq!(records.len(), 1);
     assert_unchanged("saved-keys", 1, records);

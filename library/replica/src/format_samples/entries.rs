@@ -101,7 +101,7 @@ fn the_bytes_of_entries_at_library_level_2_change_only_with_the_version_of_the_h
     // The entry has the computed fingerprint, which must not change either.
     let write = crate::EncodedWrite::new::<Machine>(&record(), conditions);
     let write = command::with_id(write.payload.expect("it can be encoded"), id);
-    let (library_level, schema) = (LibraryLevel::FINGERPRINTS, Schema::default());
+    let (library_level, schema) = (LibraryLevel::SECOND, Schema::default());
     let raise = ClusterCommand::RaiseLevel { level: 2, library_level, history_id: 3, schema };
     let hash = library_level.mix_into(None).expect("it has a hash").get().to_le_bytes();
     let version = write[0];

@@ -44,7 +44,7 @@ impl ProposalRules {
             // The write closes a session.
             return if schema.has_sessions { Ok(command) } else { Err(NO_SESSIONS.to_owned()) };
         }
-        if cluster.library_level < LibraryLevel::FINGERPRINTS && conditions.session.is_some() {
+        if cluster.library_level < LibraryLevel::SECOND && conditions.session.is_some() {
             if conditions.key_limits.is_some() {
                 return Err("idempotency keys are new".to_owned());
             }

@@ -226,7 +226,7 @@ impl<D: Disk> FirstCheckpoint<D> {
         if !keys.is_empty() {
             self.state.applied_index = keys.import_index();
             self.snapshot.last_included.index = keys.import_index();
-            self.state.cluster.library_level = LibraryLevel::FINGERPRINTS;
+            self.state.cluster.library_level = LibraryLevel::SECOND;
             keys.add_to(Arc::make_mut(&mut self.state.sessions));
         }
         self

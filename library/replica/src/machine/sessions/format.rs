@@ -40,7 +40,7 @@ pub(super) struct Layout {
 
 impl Layout {
     pub(super) fn new(limits: Option<SessionLimits>, level: LibraryLevel) -> Layout {
-        let has_fingerprint = level >= LibraryLevel::FINGERPRINTS;
+        let has_fingerprint = level >= LibraryLevel::SECOND;
         Layout { has_time: has_fingerprint || limits.is_some(), has_fingerprint }
     }
 

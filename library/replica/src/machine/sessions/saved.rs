@@ -23,7 +23,7 @@ use crate::identity::first_after;
 pub struct SavedKeys(Vector<Key>);
 
 fn layout() -> Layout {
-    Layout::new(None, LibraryLevel::FINGERPRINTS)
+    Layout::new(None, LibraryLevel::SECOND)
 }
 
 impl SavedKeys {

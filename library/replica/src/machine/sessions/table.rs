@@ -59,7 +59,7 @@ pub(crate) enum Seen<'a> {
 }
 
 /// Whether two fingerprints prove that their commands differ. A command has none if it was proposed
-/// before [`LibraryLevel::FINGERPRINTS`].
+/// before [`LibraryLevel::SECOND`].
 fn differ(first: Option<NonZeroU64>, second: Option<NonZeroU64>) -> bool {
     first.zip(second).is_some_and(|(first, second)| first != second)
 }
@@ -190,7 +190,7 @@ impl SessionTable {
         while let Some(expired) = self.first_expired_session(now) {
             self.evict(expired);
         }
-        let limit = if level < LibraryLevel::FINGERPRINTS { usize::MAX } else { MAX_REMOVED_KEYS };
+        let limit = if level < LibraryLevel::SECOND { usize::MAX } else { MAX_REMOVED_KEYS };
         for _ in 0..limit {
             if !self.has_expired_key(now) {
                 break;

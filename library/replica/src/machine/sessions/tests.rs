@@ -9,7 +9,7 @@ use tenure_raft::{ClusterTime, Index};
 use super::{KEY_BYTES, KeyLimits, Once, SavedKeys, Seen, SessionId, SessionLimits, SessionTable};
 use crate::LibraryLevel;
 
-const LEVELS: [LibraryLevel; 2] = [LibraryLevel::FIRST, LibraryLevel::FINGERPRINTS];
+const LEVELS: [LibraryLevel; 2] = [LibraryLevel::FIRST, LibraryLevel::SECOND];
 const SECOND: u64 = 1_000_000;
 
 fn id(opened_at: u64) -> SessionId {
@@ -92,7 +92,7 @@ fn only_two_different_fingerprints_are_a_mismatch() {
         {
             let mut table = limited(SessionLimits::DEFAULT);
             table.record(&with(stored), at(2, 0), None);
-            let table = reloaded(&table, LibraryLevel::FINGERPRINTS, None);
+            let table = reloaded(&table, LibraryLevel::SECOND, None);
             let expected = if is_retry { Seen::Applied(None) } else { Seen::OtherRequest };
             assert_eq!(table.seen(&with(offered), at(3, 0)), expected);
         }
@@ -146,12 +146,12 @@ fn a_key_keeps_its_own_retention_and_an_entry_removes_few_keys() {
         table.record(&with(index, if index == 999 { 5 } else { 1 }), at(index, 0), None);
     }
     assert_eq!(table.seen(&with(1, 1), at(1_001, SECOND - 1)), Seen::Applied(None));
-    table.expire(ClusterTime(SECOND), LibraryLevel::FINGERPRINTS);
+    table.expire(ClusterTime(SECOND), LibraryLevel::SECOND);
     assert_eq!(table.key_usage().count, 1_000 - 256);
     assert_eq!(table.seen(&with(1_000, 9), at(1_001, SECOND)), Seen::New);
-    (0..9).for_each(|_| table.expire(ClusterTime(SECOND), LibraryLevel::FINGERPRINTS));
+    (0..9).for_each(|_| table.expire(ClusterTime(SECOND), LibraryLevel::SECOND));
     assert_eq!(table.seen(&with(999, 1), at(1_001, 5 * SECOND - 1)), Seen::Applied(None));
-    table.expire(ClusterTime(5 * SECOND), LibraryLevel::FINGERPRINTS);
+    table.expire(ClusterTime(5 * SECOND), LibraryLevel::SECOND);
     assert!(table.is_empty());
 }
 
@@ -165,7 +165,7 @@ proptest! {
         let mut tables = vec![limited(limits)];
         for (index, (hash, owner, length)) in (1..).zip(commands) {
             let mut table = tables.last().unwrap().clone();
-            table.expire(ClusterTime(index), LibraryLevel::FINGERPRINTS);
+            table.expire(ClusterTime(index), LibraryLevel::SECOND);
             let once = if hash == 0 { Once::new(id(0), index) } else { key(hash, owner, 1) };
             if table.seen(&once, at(index, index)) == Seen::New {
                 table.record(&once, at(index, index), (length > 0).then(|| vec![1; length].into()));
@@ -176,7 +176,7 @@ proptest! {
         cuts.sort_unstable();
         let last = tables.last().unwrap();
         let earlier = (Index(cuts[0] as u64), &tables[cuts[1]]);
-        let loaded = reloaded(last, LibraryLevel::FINGERPRINTS, Some(earlier));
+        let loaded = reloaded(last, LibraryLevel::SECOND, Some(earlier));
         prop_assert_eq!(loaded.key_usage(), last.key_usage());
         prop_assert_eq!(&loaded, last);
     }
