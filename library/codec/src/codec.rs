@@ -45,6 +45,12 @@ pub trait Codec: Sized {
         Self::decode(bytes)
     }
 
+    /// Returns an encoded value as text for an operator, without control characters.
+    #[doc(hidden)]
+    fn describe(bytes: &[u8]) -> String {
+        bytes.escape_ascii().to_string()
+    }
+
     /// The schema that this type can decode, if known.
     #[doc(hidden)]
     fn shape() -> Shape {

@@ -16,4 +16,4 @@ mod with_serde;
 pub use codec::Codec;
 pub use shape::Shape;
 #[cfg(feature = "serde")]
-pub use with_serde::{decode_state, encode_state, load_with_serde, save_with_serde};
+pub use with_serde::{decode_state, encode_state, hash_state, load_with_serde, save_with_serde};

@@ -56,6 +56,11 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
         msgpack::read(bytes, MAX_DEPTH)
     }
 
+    fn describe(bytes: &[u8]) -> String {
+        msgpack::text::describe(split_prefix(bytes).1)
+            .unwrap_or_else(|| bytes.escape_ascii().to_string())
+    }
+
     fn shape() -> Shape {
         with_defaults::<T>(shape_of::<T>())
     }
@@ -146,6 +151,12 @@ pub fn encode_state<T: Serialize + DeserializeOwned>(
         read_state::<T>(&bytes, release, is_opaque).map_err(|error| would_not_load(&error))?;
     }
     Ok(bytes)
+}
+
+/// Returns a hash of a state that does not depend on the order within any collection, or `None` if
+/// the state cannot be encoded.
+pub fn hash_state(state: &impl Serialize) -> Option<u64> {
+    msgpack::hash::unordered(&mut &msgpack::write(state).ok()?[..])
 }
 
 /// Decodes the output of [`encode_state`], for a release with the feature level `release`.

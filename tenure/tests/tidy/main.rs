@@ -106,8 +106,11 @@ const REAL_DISK: &str = "library/disk/src/real_disk";
 const LOOKUP_TABLES: [&str; 2] =
     ["simulation/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
 /// The files that remove the order of an embedder's hash tables from an encoding, and test that.
-const CANONICAL_FORM: [&str; 2] =
-    ["library/codec/src/msgpack/canonical.rs", "library/codec/src/msgpack/items.rs"];
+const CANONICAL_FORM: [&str; 3] = [
+    "library/codec/src/msgpack/hash.rs",
+    "library/codec/src/msgpack/canonical.rs",
+    "library/codec/src/msgpack/items.rs",
+];
 /// Files that are exempt from the check that their crate is deterministic. One sleeps between two
 /// runs of a simulation, to detect state machines that read a clock. One crashes a real process.
 const REAL_TIME: [&str; 2] =

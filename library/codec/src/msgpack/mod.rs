@@ -9,9 +9,11 @@
 pub(super) mod canonical;
 mod decoder;
 mod encoder;
+pub(super) mod hash;
 mod implied;
 mod items;
 mod outline;
+pub(super) mod text;
 pub(super) mod token;
 
 use std::collections::BTreeSet;

@@ -4,7 +4,7 @@
 //! as the first variant that fits. Both values may then have the same encoding, but they call the
 //! serializer with other types. The *outline* of a value counts how often each type occurs at each
 //! path. It leaves out the order of elements, which varies in a hash table, and the contents of
-//! strings and numbers and the types of integers, which a type may normalize.
+//! strings and numbers, which a type may normalize.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -117,10 +117,16 @@ impl Serializer for Node<'_, '_> {
     type SerializeStructVariant = Self;
 
     scalars! {
-        "integer":
-            serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
-            serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64)
-            serialize_i128(i128) serialize_u128(u128);
+        "i8": serialize_i8(i8);
+        "i16": serialize_i16(i16);
+        "i32": serialize_i32(i32);
+        "i64": serialize_i64(i64);
+        "i128": serialize_i128(i128);
+        "u8": serialize_u8(u8);
+        "u16": serialize_u16(u16);
+        "u32": serialize_u32(u32);
+        "u64": serialize_u64(u64);
+        "u128": serialize_u128(u128);
         "f32": serialize_f32(f32);
         "f64": serialize_f64(f64);
         "bool": serialize_bool(bool);

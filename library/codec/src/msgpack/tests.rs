@@ -293,10 +293,10 @@ fn a_value_that_serde_would_read_as_another_is_refused() {
 }
 
 #[test]
-fn another_width_of_an_integer_is_no_change() {
-    assert_eq!(through_snapshot(&Either::<i64, u64>::Second(5)).unwrap(), Either::First(5));
-    assert_survives(&Either::<i64, u64>::Second(u64::MAX));
+fn an_integer_that_would_load_as_another_type_is_refused() {
     assert_refused(&Either::<f64, u64>::Second(u64::MAX), "would change");
+    assert_refused(&Either::<i64, u64>::Second(5), "would change");
+    assert_survives(&Either::<i64, u64>::Second(u64::MAX));
 }
 
 #[test]
