@@ -21,13 +21,18 @@ pub use relay::{
 };
 
 use tenure_raft::NodeId;
-use tenure_replica::PeerMessage;
 use tenure_replica::identity::{Hello, History, Witness};
+use tenure_replica::{PeerMessage, Repair};
 
 /// The range of protocol versions that this release supports. A release that adds a version still
 /// supports the newest version of the previous release, so that the members of a cluster can be
 /// upgraded one at a time.
-pub const VERSIONS: Versions = Versions { oldest: 5, newest: 5 };
+pub const VERSIONS: Versions = Versions { oldest: 5, newest: 6 };
+
+/// Whether a connection with this protocol version may carry `message`.
+pub fn is_in_version(message: &PeerMessage, version: u32) -> bool {
+    version >= 6 || !matches!(message, PeerMessage::Repair(Repair::Refusal { .. }))
+}
 
 /// The maximum size of a frame, in bytes. The configured maximum size of a command must leave room
 /// for the rest of its frame.

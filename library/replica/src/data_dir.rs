@@ -19,6 +19,13 @@ pub const IDENTITY_FILE: &str = "identity";
 /// incarnation number (count of starts).
 pub const LOG_OWNER_PREFIX: &str = "owner-";
 
+/// The name prefix of the file in the member's directory that records the entry at which the state
+/// machine has failed since the last start. The rest is the [entry's name](crate::skip::EntryName).
+/// The file has the entry's command as text.
+pub const FAILED_ENTRY_PREFIX: &str = "failed-entry-";
+/// The name prefix that such a file gets once the member refuses the entry.
+pub const REFUSED_ENTRY_PREFIX: &str = "refused-entry-";
+
 /// The suffix of a segment file, which holds a checkpoint's state or the changes since an earlier
 /// checkpoint.
 pub(crate) const SEGMENT_SUFFIX: &str = ".segment";

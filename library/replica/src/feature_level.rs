@@ -12,6 +12,7 @@ use std::fmt;
 use crate::LibraryLevel;
 use crate::machine::schema::Schema;
 use crate::machine::{MachineType, StateMachine};
+use crate::membership::cluster_state::ClusterState;
 
 /// A feature level: the version of a state machine's commands and state. Each level includes all
 /// lower levels.
@@ -73,6 +74,16 @@ pub enum Incompatible {
         /// A description of the first incompatible difference.
         why: String,
     },
+    /// The release defines the initial state, or a migration that the cluster has run, differently.
+    #[error(
+        "this release has edited the {} of feature level {level}, which the cluster has reached. \
+         Undo that edit, and make the change in the migration to a new level",
+        if level.0 == 1 { "schema" } else { "migration" }
+    )]
+    Edited {
+        /// The first level with another [checksum](StateMachine::migration_checksums).
+        level: FeatureLevel,
+    },
     /// A field is skipped when it has a default that the schema cannot record. A release with
     /// another default would change the stored values unnoticed.
     #[error(
@@ -97,6 +108,14 @@ pub fn opaque_paths<M: StateMachine>() -> Vec<String> {
     MachineType::of::<M>().opaque_paths()
 }
 
+/// Checks a release's `own` checksums of migrations against those that its cluster has recorded.
+pub(crate) fn check_migrations(own: &[u64], recorded: &[u64]) -> Result<(), Incompatible> {
+    match own.iter().zip(recorded).position(|(own, recorded)| own != recorded) {
+        Some(position) => Err(Incompatible::Edited { level: FeatureLevel(position as u8 + 1) }),
+        None => Ok(()),
+    }
+}
+
 /// The feature level and the schema that the running program supports.
 #[derive(Clone, Debug)]
 pub(crate) struct Release {
@@ -105,6 +124,7 @@ pub(crate) struct Release {
     pub(crate) machine_level: u8,
     pub(crate) library_level: LibraryLevel,
     pub(crate) schema: Schema,
+    pub(crate) checksums: Vec<u64>,
 }
 
 impl Release {
@@ -115,12 +135,19 @@ impl Release {
         let session_limits = machine_type.session_limits;
         let schema = Schema { command, state, has_sessions, session_limits };
         let machine_level = machine_type.feature_level;
-        Release { level, machine_level, library_level: LibraryLevel::LATEST, schema }
+        let checksums = machine_type.migration_checksums();
+        Release { level, machine_level, library_level: LibraryLevel::LATEST, schema, checksums }
     }
 
     /// Limits the library level that the release supports.
     pub(crate) fn limited_to(self, limit: LibraryLevel) -> Release {
         Release { library_level: self.library_level.min(limit), ..self }
+    }
+
+    /// Checks that this release can run in a cluster with this state.
+    pub(crate) fn check_cluster(&self, cluster: &ClusterState) -> Result<(), Incompatible> {
+        self.check(cluster.level, cluster.library_level, &cluster.schema)?;
+        check_migrations(&self.checksums, &cluster.checksums)
     }
 
     /// Checks that this release can run in a cluster with the given levels and schema. A cluster

@@ -9,17 +9,20 @@
 //! a checkpoint that replaces the log, like a checkpoint received from another member. After a
 //! crash between the two writes, the next start repeats the second one.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
 use tenure_disk::Disk;
 use tenure_raft::takeover::TERM_FENCE;
 use tenure_raft::{Configuration, Entry, EntryId, Index, NodeId, Payload, Snapshot, Term};
 
-use crate::apply::digest_after;
+use crate::apply::{digest_after, panic_text};
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::first_term::first_term;
 use crate::identity::{History, HistoryId, InitialState, LogDigest};
 use crate::recovery::{RecoveredStorage, take_checkpoint};
+use crate::skip::EntryName;
 use crate::state::State;
-use crate::{MemberInfo, RecoveryError, Start};
+use crate::{MemberInfo, RecoveryError, Start, skip};
 
 /// The minimum increase of the term when one surviving member is forced to become a new cluster.
 ///
@@ -66,13 +69,19 @@ impl<D: Disk> RecoveredStorage<D> {
     ///
     /// # Errors
     ///
-    /// Returns [`RecoveryError::Apply`] if an entry cannot be applied.
+    /// Returns [`RecoveryError::Apply`] or [`RecoveryError::Panicked`] if an entry cannot be applied.
     pub fn apply_log(&mut self, state: &mut State) -> Result<(), RecoveryError> {
         let mut before = self.restored.snapshot.configuration.clone();
+        let has_safeguards = state.machine_type().has_safeguards;
         for entry in std::mem::take(&mut self.restored.entries) {
-            let payload = entry.payload.clone();
-            state.replay(entry, &before)?;
-            if let Payload::Configuration(next) = payload {
+            let replay = AssertUnwindSafe(|| state.replay(entry.clone(), &before));
+            catch_unwind(replay).map_err(|panic| match EntryName::of(&entry) {
+                Some(entry) if has_safeguards => {
+                    RecoveryError::Panicked { entry, why: panic_text(&*panic).to_string() }
+                }
+                _ => resume_unwind(panic),
+            })??;
+            if let Payload::Configuration(next) = entry.payload {
                 before = *next;
             }
         }
@@ -116,6 +125,12 @@ impl<D: Disk> RecoveredStorage<D> {
             time,
             payload: Payload::Configuration(configuration.clone().into()),
         };
+        // No other member is left whose refusal would be needed.
+        for entry in &mut self.restored.entries {
+            if start.options.refused.iter().any(|name| name.names(entry)) {
+                skip::mark(entry);
+            }
+        }
         self.restored.entries.push(alone);
         self.apply_log(&mut state)?;
         state.cluster.accept_state();

@@ -17,6 +17,7 @@ mod force_new_cluster;
 mod format_samples;
 mod health;
 pub mod identity;
+mod incident;
 mod job;
 mod lane;
 mod library_level;
@@ -33,6 +34,7 @@ mod replica;
 mod request;
 mod restore;
 mod settlement;
+pub mod skip;
 mod state;
 #[doc(hidden)]
 pub mod takeover;
@@ -49,6 +51,7 @@ pub use force_new_cluster::ForcedCluster;
 pub use health::report::{LatencyReport, ProbeId};
 pub use identity::next_log_hash;
 pub use identity::{Identity, IdentityError, MemberRecord};
+pub use incident::Incident;
 pub use job::Job;
 pub use lane::{LaneBounds, LaneQueue};
 pub use library_level::LibraryLevel;
@@ -57,15 +60,16 @@ pub use log::record;
 pub use log::worker::{LogWorker, StartedJob};
 pub use machine::{
     AnyCommand, AnyMachine, AnyOutput, Batch, ClusterEvent, Codec, Context, Database, FileId,
-    FileInfo, Garbage, KeyUsage, MachineType, Notice, Receipt, SessionId, Sessions, Shape,
-    SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, Transaction, View,
+    FileInfo, Garbage, InvalidCommand, KeyUsage, MachineType, Notice, Receipt, SessionId, Sessions,
+    Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, Transaction,
+    View, WallTime,
 };
 #[doc(hidden)]
 pub use machine::{
     CloneMethods, DatabaseMethods, KEY_BYTES, KeyLimits, ReplayMethod, SavedKeys, stable_hash,
 };
 #[cfg(feature = "serde")]
-pub use machine::{load_state, load_with_serde, save_state, save_with_serde};
+pub use machine::{hash_state, load_state, load_with_serde, save_state, save_with_serde};
 pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::info::MemberInfo;
 pub use message::{

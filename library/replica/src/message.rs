@@ -9,6 +9,7 @@ use crate::membership::changes::{ChangeResponse, MemberChange};
 use crate::placement::types::PlacementMessage;
 use crate::request::RequestId;
 use crate::settlement::StateReport;
+use crate::skip::EntryName;
 
 /// A message between two members.
 ///
@@ -137,6 +138,14 @@ pub enum Repair {
     /// index. The sender needs another checkpoint, but already has one at this index, and cannot
     /// take two at the same index.
     NeedsEntry(Index),
+    /// A report to all members that the sender [refuses](crate::skip) an entry, or the response of
+    /// a member that knows that all do.
+    Refusal {
+        /// The refused entry.
+        entry: EntryName,
+        /// Whether all members refuse it.
+        is_skipped: bool,
+    },
 }
 
 /// A message with which a follower matches its log against its leader's.
@@ -352,7 +361,9 @@ impl PeerMessage {
             PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
-            | PeerMessage::Repair(Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_))
+            | PeerMessage::Repair(
+                Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_) | Repair::Refusal { .. },
+            )
             | PeerMessage::Takeover(_)
             | PeerMessage::Placement(_)
             | PeerMessage::ExtendTimersReply(_)

@@ -19,7 +19,7 @@ use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::database::{self, DatabaseError, failed};
-use crate::feature_level::{Incompatible, Release};
+use crate::feature_level::{Incompatible, Release, check_migrations};
 use crate::first_term::first_term;
 use crate::identity::InitialState;
 use crate::log::record::{entry_id, from_record, position};
@@ -68,6 +68,16 @@ pub enum RecoveryError {
     /// An entry cannot be applied while the log is replayed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
+    /// The state machine has panicked while the log was replayed for a new cluster.
+    #[error(
+        "{why}. Start a corrected program, or set TENURE_SKIP_ENTRY={entry} to skip that entry"
+    )]
+    Panicked {
+        /// The entry that it has panicked at.
+        entry: crate::skip::EntryName,
+        /// The message of the panic.
+        why: String,
+    },
     /// The files are intact, but inconsistent with each other.
     #[error("the data directory is inconsistent: {0}")]
     Mismatch(String),
@@ -102,6 +112,7 @@ impl RecoveryError {
             | Self::Apply(_)
             | Self::Mismatch(_)
             | Self::DiskFull { .. }
+            | Self::Panicked { .. }
             | Self::NotAMember => None,
         }
     }
@@ -292,7 +303,7 @@ pub fn recover<D: Disk>(
     let release = Release::new(state.machine_type(), level).limited_to(options.library_level);
     let opened = CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state);
     // Checked first, because an incompatible release best explains why a checkpoint does not load.
-    release.check(state.cluster.level, state.cluster.library_level, &state.cluster.schema)?;
+    release.check_cluster(&state.cluster)?;
     let (mut checkpoints, newest) = opened?;
     let snapshot = newest.unwrap_or_else(|| Snapshot {
         configuration: record.founders.clone(),
@@ -380,11 +391,15 @@ pub(crate) fn check_understood(
     level: FeatureLevel,
 ) -> Result<(), RecoveryError> {
     let Payload::Command(bytes) = &entry.payload else { return Ok(()) };
+    if command::is_skipped(bytes) {
+        return Ok(());
+    }
     command::decode_header(bytes, level).map_err(|why| NotUnderstood { id: entry.id, why })?;
-    if let Some(ClusterCommand::RaiseLevel { level, library_level, schema, .. }) =
+    if let Some(ClusterCommand::RaiseLevel { level, library_level, schema, checksums, .. }) =
         command::decode_cluster_command(bytes)
     {
         release.check(level, library_level, &schema)?;
+        check_migrations(&release.checksums, &checksums)?;
     }
     Ok(())
 }

@@ -99,6 +99,11 @@ pub enum Failure {
     /// Not executed: the command cannot be encoded, or its encoding cannot be decoded.
     #[error("the command cannot be encoded, or its encoding cannot be decoded")]
     Undecodable,
+    /// Not executed: the command has used the state machine's database in an invalid way.
+    #[error(
+        "the command has used the database in an invalid way; the members' logs have the error"
+    )]
+    Invalid,
     /// Not executed: since its start, the member has not yet applied everything that it may have
     /// shown to clients before.
     #[error("the member has not caught up since its start")]
@@ -123,6 +128,10 @@ pub enum Failure {
     /// stored, or this release cannot decode it.
     #[error("the command was applied, but its output is no longer available")]
     OutputLost,
+    /// Not executed now, but possibly earlier: the cluster was created from a database without its
+    /// idempotency keys, and those have not expired yet.
+    #[error("the cluster has lost its idempotency keys, and accepts none until they have expired")]
+    KeysLost,
 }
 
 impl Failure {
@@ -138,13 +147,15 @@ impl Failure {
             | Failure::NoSpace
             | Failure::Unsupported
             | Failure::Undecodable
+            | Failure::Invalid
             | Failure::NotCaughtUp
             | Failure::Stopped => true,
             Failure::TimedOut
             | Failure::TimedOutLeaderFailed
             | Failure::Interrupted
             | Failure::SessionExpired
-            | Failure::OutputLost => false,
+            | Failure::OutputLost
+            | Failure::KeysLost => false,
         }
     }
 
@@ -167,8 +178,10 @@ impl Failure {
             | Failure::KeyReused
             | Failure::Unsupported
             | Failure::Undecodable
+            | Failure::Invalid
             | Failure::SessionExpired
-            | Failure::OutputLost => false,
+            | Failure::OutputLost
+            | Failure::KeysLost => false,
         }
     }
 }

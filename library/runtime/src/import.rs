@@ -1,7 +1,10 @@
 //! Creates a cluster from a state that already exists.
 
+use tenure_disk::AnyDisk;
 use tenure_raft::Term;
-use tenure_replica::{Database, FirstCheckpoint, MachineType, StateMachine};
+use tenure_replica::{
+    Database, FirstCheckpoint, LibraryLevel, MachineType, StateMachine, WallTime,
+};
 
 use crate::bootstrap::open::restore_member;
 use crate::error::{OptionsError, StartError};
@@ -38,8 +41,10 @@ pub async fn import<M: StateMachine>(options: &Options, machine: M) -> Result<()
     let own = options.clone();
     let id = options.host.random();
     let level = options.max_feature_level;
+    let set_library_level = library_level_of::<M>(options);
     let load = async move |disk| {
-        Ok(FirstCheckpoint::import(disk, machine.into(), Term(0), id)?.at_feature_level(level))
+        let first = FirstCheckpoint::import(disk, machine.into(), Term(0), id)?;
+        Ok(set_library_level(first.at_feature_level(level)))
     };
     options
         .host
@@ -53,9 +58,12 @@ pub async fn import<M: StateMachine>(options: &Options, machine: M) -> Result<()
 /// the other members' databases and with the newest backup, and stop all old members first.
 ///
 /// As after a [`restore`](crate::restore), indexes and terms continue far above the old ones, and
-/// the cluster time continues from the last command. Old sessions have expired. Idempotency keys
-/// are forgotten, so admit clients only after their retries have ended. If version 0.1 has made the
-/// last write, its time and its term are not known, and count as 0.
+/// the cluster time continues from the last command. Old sessions have expired. If version 0.1
+/// has made the last write, its time and its term are not known, and count as 0.
+///
+/// The idempotency keys are lost. So that no retry is applied twice, commands with a key fail with
+/// [`Failure::KeysLost`](crate::Failure::KeysLost) until the keys' expiry has passed on the wall
+/// clock. It counts from the database's last write, or from this call if version 0.2 has made that.
 ///
 /// # Errors
 ///
@@ -66,11 +74,25 @@ pub async fn adopt<D: Database>(options: &Options, database: D) -> Result<(), St
     let own = options.clone();
     let id = options.host.random();
     let level = options.max_feature_level;
-    let load = async move |disk| Ok(FirstCheckpoint::adopt(disk, database.into(), id, level)?);
+    let set_library_level = library_level_of::<D>(options);
+    let load = async move |disk| {
+        Ok(set_library_level(FirstCheckpoint::adopt(disk, database.into(), id, level)?))
+    };
     options
         .host
         .off_thread(async move { restore_member(MachineType::of::<D>(), &own, id, load).await })
         .await
+}
+
+/// Returns the function that gives a new cluster the library level which it would rise to, so that
+/// its first command already has that level's guarantees.
+fn library_level_of<M: StateMachine>(
+    options: &Options,
+) -> impl FnOnce(FirstCheckpoint<AnyDisk>) -> FirstCheckpoint<AnyDisk> + use<M> {
+    let is_limited = options.max_library_level < LibraryLevel::LATEST.0
+        || options.max_feature_level < M::FEATURE_LEVEL;
+    let now = WallTime(0).after(options.host.unix_time());
+    move |first| if is_limited { first } else { first.at_latest_library_level(now) }
 }
 
 /// Refuses several founders, which would each bring their own copy: nothing could prove them equal.

@@ -10,6 +10,8 @@ mod bootstrap;
 mod connections;
 mod error;
 mod event_loop;
+mod failed_entry;
+mod feed;
 mod host;
 mod import;
 mod initial_cluster;
@@ -24,6 +26,7 @@ mod replacement;
 mod session;
 mod shared;
 pub mod simulation;
+mod stale_read;
 mod start;
 mod stream;
 mod subscription;
@@ -36,6 +39,7 @@ mod view;
 pub use backup::{BackupError, BackupInfo, restore};
 pub use bytes::Bytes;
 pub use error::{OptionsError, ProposeError, StartError, StopError, TransferFailure};
+pub use feed::{Feed, FeedError, FeedPosition, ParseFeedPositionError};
 pub use host::{Groups, Host, Transport};
 pub use import::{adopt, import};
 pub use leader::Leader;
@@ -52,8 +56,8 @@ pub use tenure_raft::{ClusterTime, Index, NodeId, ParseNodeIdError, Term, Transf
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
     Batch, ChangeFailure, ChangeRefusal, Codec, Context, Database, EarlyCommit, Failure,
-    FeatureLevel, Lag, OptionNames, Receipt, ReplicaStatus, Sessions, SnapshotReader,
-    SnapshotWriter, StateMachine, Transaction, View, opaque_paths,
+    FeatureLevel, InvalidCommand, Lag, OptionNames, Receipt, ReplicaStatus, Sessions,
+    SnapshotReader, SnapshotWriter, StateMachine, Transaction, View, WallTime, opaque_paths,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};

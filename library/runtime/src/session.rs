@@ -12,7 +12,7 @@ use crate::error::ProposeError;
 use crate::member::Member;
 
 /// The pause before a request is retried.
-const BACKOFF: Duration = Duration::from_millis(20);
+pub(crate) const BACKOFF: Duration = Duration::from_millis(20);
 
 /// The id of a client session, which is valid on every member of its Raft group.
 ///
@@ -293,8 +293,12 @@ impl<M: StateMachine> Member<M> {
                 {
                     tokio::time::sleep(BACKOFF).await;
                 }
-                // A key that another request has taken has kept out the earlier attempts too.
-                failure if may_be_applied && failure != Failure::KeyReused => {
+                // A key that another request has taken has kept out the earlier attempts too. An
+                // invalid command has the same result in all attempts.
+                failure
+                    if may_be_applied
+                        && !matches!(failure, Failure::KeyReused | Failure::Invalid) =>
+                {
                     return Err(SessionError::Failed(ProposeError::Unknown(failure)));
                 }
                 _ => return Err(SessionError::Failed(error)),

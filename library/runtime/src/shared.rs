@@ -1,5 +1,7 @@
 //! The channels through which the handles of a member reach its event loop.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tenure_raft::{Index, Term};
 use tenure_replica::{ChangeFailure, Failure, Identity, MemberChange, Notice, Replica};
@@ -8,7 +10,9 @@ use tokio::time::Duration;
 
 use crate::error::StopError;
 use crate::event_loop::requests::{ChangeRequest, Closure, Query, Request};
+use crate::feed::EventHistory;
 use crate::host::Host;
+use crate::host::Moment;
 use crate::input::Input;
 use crate::metrics::Metrics;
 use crate::view::{ClusterMember, Leadership};
@@ -27,6 +31,9 @@ pub(crate) struct Shared {
     pub(crate) led_term: watch::Receiver<Option<Term>>,
     pub(crate) applied: watch::Receiver<Index>,
     pub(crate) notices: broadcast::WeakSender<Notice>,
+    pub(crate) history: Arc<EventHistory>,
+    /// The start of the latest linearizable read of `Member::read_within` that has succeeded.
+    pub(crate) last_read: std::sync::Mutex<Option<Moment>>,
     pub(crate) metrics: Metrics,
     pub(crate) backup_turn: Mutex<()>,
     /// The member's final result, set once the member has stopped. Dropping this receiver makes the

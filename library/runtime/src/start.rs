@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_disk::AnyDisk;
 use tenure_net::tls::Tls;
 use tenure_net::{Listener, Url};
 use tenure_peer::Lane;
@@ -26,6 +27,8 @@ use crate::error::{StartError, StopError};
 use crate::event_loop::requests::Callers;
 use crate::event_loop::workers::{Ended, LOG_THREAD, Threads, Workers};
 use crate::event_loop::{self, Context};
+use crate::failed_entry::Recorder;
+use crate::feed::EventHistory;
 use crate::host::{Executor, Host, Work, first_panic, panicked};
 use crate::input::{Input, MAX_WAITING, Stop};
 use crate::member::Member;
@@ -254,12 +257,19 @@ impl RecoveredMember {
         let (publish_applied, applied) = watch::channel(replica.node().log().last_applied());
         let publish_notices = broadcast::Sender::new(options.max_queued_events);
         let notices = publish_notices.downgrade();
+        let history = Arc::new(EventHistory::new(options.max_retained_events, &replica));
+        let member_disk = Arc::new(member_disk);
+        let recorder = Recorder::new(&member_disk, replica.machine_type());
+        if replica.machine_type().has_safeguards {
+            replica.set_witness(recorder.clone());
+            tasks.spawn(recorder.clone().watch(host.clone()).instrument(host.span()));
+        }
         let threads = Threads {
             host: host.clone(),
             inputs: inputs.clone(),
             ends,
             metrics: metrics.clone(),
-            member_disk: Arc::new(member_disk),
+            member_disk: member_disk.clone(),
         };
         let context = Context {
             workers: Workers::start(log, checkpoints, identity, &threads)?,
@@ -273,6 +283,8 @@ impl RecoveredMember {
             led_term: publish_led_term,
             applied: publish_applied,
             notices: publish_notices,
+            history: history.clone(),
+            host: host.clone(),
             metrics: metrics.clone(),
             observer,
             predecessor,
@@ -288,6 +300,8 @@ impl RecoveredMember {
             inputs: inputs.clone(),
             ended,
             tasks,
+            recorder,
+            member_disk: Some(member_disk),
             waits_for_workers: self.waits_for_workers,
         };
         let running = supervisor.run(report, host.clone(), options.data_dir, options.option_names);
@@ -303,6 +317,8 @@ impl RecoveredMember {
             led_term,
             applied,
             notices,
+            history,
+            last_read: std::sync::Mutex::default(),
             metrics,
             backup_turn: Mutex::default(),
             end,
@@ -365,6 +381,9 @@ struct Supervisor {
     /// The reports of worker threads that have ended.
     ended: mpsc::UnboundedReceiver<Ended>,
     tasks: JoinSet<()>,
+    recorder: Arc<Recorder>,
+    /// The member's directory, which stays open until the recorder has used it.
+    member_disk: Option<Arc<AnyDisk>>,
     waits_for_workers: bool,
 }
 
@@ -401,6 +420,15 @@ impl Supervisor {
         self.tasks.shutdown().await;
         let is_patient = self.waits_for_workers && end.is_ok();
         let end = end.and(self.join_threads(ended, is_patient).await.map_err(Stop::Failed));
+        let recorder = self.recorder.clone();
+        let end = match end {
+            Err(Stop::Failed(why)) => {
+                let advice = host.off_thread(async move { recorder.record_failure() }).await;
+                Err(Stop::Failed(advice.map_or(why.clone(), |advice| format!("{why}. {advice}"))))
+            }
+            end => end,
+        };
+        self.member_disk = None;
         report.send_replace(Some(end.map_err(|stop| match stop {
             Stop::Removed => StopError::Removed { data_dir },
             Stop::Refused(fault) => StopError::Refused { fault, names },

@@ -317,6 +317,8 @@ impl StateMachine for Kv {
     /// idempotency keys, and fingerprints and a larger window for exactly-once writes.
     const FEATURE_LEVEL: u8 = 3;
     const REPLAY: Option<ReplayMethod<Kv>> = Some(Kv::replay);
+    const HAS_WALL_CLOCK: bool = false;
+    const HAS_SAFEGUARDS: bool = false;
     const STOPS_ON_DISAGREEMENT: bool = false;
     const CLONE: Option<CloneMethods<Kv>> =
         Some(CloneMethods { machine: Kv::clone, output: Written::clone });

@@ -52,11 +52,11 @@ impl Once {
             Some(Caller::Member | Caller::Etcd { .. }) | None => None,
         };
         Some(Conditions {
-            term: None,
             session: Some((SessionId::of_key(u128::from_le_bytes(hash)), 0)),
             fingerprint: Some(fingerprint),
             owner,
             key_limits: Some(limits),
+            ..Conditions::default()
         })
     }
 }

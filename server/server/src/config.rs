@@ -594,6 +594,7 @@ impl Config {
         defaults.steps_down_at_stall = self.steps_down_at_stall;
         let scrub_interval = defaults.scrub_interval;
         defaults
+            .max_retained_events(0)
             .max_unsaved_bytes(tenure_service::max_unsaved_bytes(self.memory_budget_bytes))
             .scrub_interval(
                 Some(self.corrupt_check_time)

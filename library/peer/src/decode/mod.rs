@@ -14,6 +14,7 @@ use tenure_raft::{
     Round, SliceError, Snapshot, SnapshotChunk, SnapshotReply, Term,
 };
 use tenure_replica::record::{self, RecordError};
+use tenure_replica::skip::EntryName;
 use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, BackupProgress, ExtendTimers, ExtendTimersReply, Forward, ForwardApplied,
@@ -184,6 +185,9 @@ fn parse_repair(repair: pb::Repair) -> Result<Repair, DecodeError> {
         pb::repair::Body::Response(data) => Repair::Response(data),
         pb::repair::Body::NeedsSnapshot(index) => Repair::NeedsSnapshot(Index(index)),
         pb::repair::Body::NeedsEntry(index) => Repair::NeedsEntry(Index(index)),
+        pb::repair::Body::Refusal(pb::EntryRefusal { index, hash, is_skipped }) => {
+            Repair::Refusal { entry: EntryName { index: Index(index), hash }, is_skipped }
+        }
     })
 }
 

@@ -111,6 +111,11 @@ fn repair(message: &Repair) -> pb::Repair {
         Repair::Response(data) => pb::repair::Body::Response(data.clone()),
         Repair::NeedsSnapshot(index) => pb::repair::Body::NeedsSnapshot(index.0),
         Repair::NeedsEntry(index) => pb::repair::Body::NeedsEntry(index.0),
+        &Repair::Refusal { entry, is_skipped } => pb::repair::Body::Refusal(pb::EntryRefusal {
+            index: entry.index.0,
+            hash: entry.hash,
+            is_skipped,
+        }),
     };
     pb::Repair { body: Some(body) }
 }

@@ -758,7 +758,7 @@ pub struct StateQuery {
 /// A message about repairing a member's corrupt or obsolete files.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Repair {
-    #[prost(oneof = "repair::Body", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "repair::Body", tags = "1, 2, 3, 4, 5")]
     pub body: ::core::option::Option<repair::Body>,
 }
 /// Nested message and enum types in `Repair`.
@@ -778,7 +778,22 @@ pub mod repair {
         /// checkpoint.
         #[prost(uint64, tag = "4")]
         NeedsEntry(u64),
+        /// Since version 6.
+        #[prost(message, tag = "5")]
+        Refusal(super::EntryRefusal),
     }
+}
+/// The report that the sender will never apply an entry, at which its state machine has failed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EntryRefusal {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The hash of the entry's payload.
+    #[prost(fixed64, tag = "2")]
+    pub hash: u64,
+    /// Whether all members have reported that, so that the entry is skipped.
+    #[prost(bool, tag = "3")]
+    pub is_skipped: bool,
 }
 /// Whether the sender is low on disk space. Sent to all members when that changes, and repeated
 /// while space is low.

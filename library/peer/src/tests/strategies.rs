@@ -208,6 +208,9 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
         vec(any::<u8>(), 0..9).prop_map(|data| Repair::Response(data.into())),
         any_index().prop_map(Repair::NeedsSnapshot),
         any_index().prop_map(Repair::NeedsEntry),
+        (any_index(), any::<(u64, bool)>()).prop_map(|(index, (hash, is_skipped))| {
+            Repair::Refusal { entry: tenure_replica::skip::EntryName { index, hash }, is_skipped }
+        }),
     ];
     let extend = any::<(u64, u64, [u8; 3])>().prop_map(|(incarnation, number, command)| {
         PeerMessage::ExtendTimers(ExtendTimers {

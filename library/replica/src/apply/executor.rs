@@ -1,25 +1,32 @@
 //! Applies one entry to the replicated state.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_raft::takeover::TERM_FENCE;
-use tenure_raft::{Index, NodeId, Payload};
+use tenure_raft::{Entry, Index, NodeId, Payload};
 
-use super::{ApplyError, Committed, Decoded, Outcome, needs_transaction};
+use super::{ApplyError, Committed, Decoded, Outcome, Oversight, needs_transaction};
 use crate::database::{Ledger, failed};
-use crate::identity::HistoryId;
+use crate::feature_level::check_migrations;
+use crate::identity::{HistoryId, next_log_hash};
 use crate::machine::schema::Schema;
 use crate::machine::sessions::{Once, Seen, SessionTable};
 use crate::machine::{
     AnyMachine, AnyOutput, AnyTransaction, ClusterEvent, Command, Context, Effects, EntryContext,
-    MachineType, Notice, SnapshotReader, SnapshotWriter, StateReplaced,
+    InvalidCommand, MachineType, Notice, SnapshotReader, SnapshotWriter, StateReplaced,
 };
 use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::proposal::command::{Body, Conditions};
 use crate::request::Failure;
+use crate::skip;
 use crate::state::State;
+
+/// The bytes that a session stores in place of the output of an [`InvalidCommand`]. No MessagePack
+/// value begins with this byte.
+const INVALID_OUTPUT: &[u8] = b"\xc1invalid command";
 
 /// The receiver of the state machine's commands.
 pub(super) enum Target<'a> {
@@ -39,6 +46,14 @@ impl Target<'_> {
         }
     }
 
+    pub(super) fn reborrow(&mut self) -> Target<'_> {
+        match self {
+            Target::EventLoop(machine) => Target::EventLoop(machine),
+            Target::Worker(machine) => Target::Worker(machine),
+            Target::Transaction(it) => Target::Transaction(&mut **it),
+        }
+    }
+
     fn size_bytes(&mut self) -> u64 {
         self.machine().map_or(0, |machine| machine.size_bytes())
     }
@@ -50,20 +65,29 @@ impl Target<'_> {
         }
     }
 
+    /// Whether the batch must end before the next entry.
+    pub(super) fn is_full(&self) -> bool {
+        matches!(self, Target::Transaction(it) if it.is_full())
+    }
+
     /// Returns the output only if the entry is awaited.
     fn apply(
         &mut self,
         context: &mut EntryContext<'_>,
         command: &dyn Command,
-    ) -> Result<Option<AnyOutput>, ApplyError> {
-        match self {
-            Target::EventLoop(machine) => Ok(machine.apply(context, command)),
+    ) -> Result<Option<Result<AnyOutput, Failure>>, ApplyError> {
+        let output = match self {
+            Target::EventLoop(machine) => machine.apply(context, command),
             Target::Worker(machine) => machine.try_apply(context, command).map_err(|error| {
                 let id = tenure_raft::EntryId::new(context.entry.index, context.entry.term);
                 ApplyError::Unreadable { id, why: error.to_string() }
-            }),
-            Target::Transaction(it) => Ok(it.apply(context, command).map_err(failed("apply"))?),
-        }
+            })?,
+            Target::Transaction(it) => match it.apply(context, command) {
+                Err(error) if InvalidCommand::is(&error) => return Ok(Some(Err(Failure::Invalid))),
+                result => result.map_err(failed("apply"))?,
+            },
+        };
+        Ok(output.map(Ok))
     }
 
     fn on_upgrade(&mut self, context: &mut EntryContext<'_>) -> Result<(), ApplyError> {
@@ -84,8 +108,7 @@ pub(super) struct Executor<'a> {
     pub(super) database: &'a mut Ledger,
     pub(super) applied_index: &'a mut Index,
     pub(super) machine_type: &'static MachineType,
-    /// The number of entries between two comparisons of the members' states.
-    pub(super) compare_entries: u64,
+    pub(super) oversight: &'a Oversight,
 }
 
 impl State {
@@ -94,22 +117,14 @@ impl State {
         &mut self,
         committed: &Committed,
         decoded: Decoded,
-        compare_entries: u64,
+        oversight: &Oversight,
         effects: &mut Effects,
     ) -> Result<Outcome, ApplyError> {
         let State { machine, cluster, sessions, database, applied_index, .. } = self;
         let machine_type = machine.machine_type();
         let target = Target::EventLoop(machine);
-        Executor {
-            target,
-            cluster,
-            sessions,
-            database,
-            applied_index,
-            machine_type,
-            compare_entries,
-        }
-        .apply(committed, decoded, effects)
+        Executor { target, cluster, sessions, database, applied_index, machine_type, oversight }
+            .apply(committed, decoded, effects)
     }
 }
 
@@ -127,7 +142,7 @@ impl Executor<'_> {
         decoded: Decoded,
         effects: &mut Effects,
     ) -> Result<Outcome, ApplyError> {
-        let &Committed { ref entry, ref removed, is_awaited, is_replay } = committed;
+        let &Committed { ref entry, ref removed, is_awaited, begins_interval, .. } = committed;
         let id = entry.id;
         let index = entry.id.index;
         assert_eq!(index, self.applied_index.next(), "entries are applied in order");
@@ -137,22 +152,20 @@ impl Executor<'_> {
         let changes_cluster = matches!(entry.payload, Payload::Configuration(_))
             || matches!(body, Some(Body::Cluster(_)));
         let before_bytes = self.target.size_bytes();
-        let context = Context {
-            index,
-            term: id.term,
-            time: entry.time,
-            feature_level: self.cluster.machine_level(),
-            is_awaited,
-            is_replay,
-            ..Context::default()
-        };
-        let mut context = EntryContext { entry: context, effects };
+        let conditions =
+            if body.is_some() { Conditions::from_entry(entry) } else { Conditions::default() };
+        let mut context = EntryContext { entry: self.context(committed, conditions), effects };
         if self.sessions.has_expired(entry.time) {
             Arc::make_mut(self.sessions).expire(entry.time, self.cluster.library_level);
         }
-        let output = name_index_in_panic(index, || match body {
+        let is_called = matches!(
+            body,
+            Some(Body::Machine(_) | Body::Cluster(ClusterCommand::RaiseLevel { .. }))
+        );
+        let witness = self.oversight.witness.as_deref().filter(|_| is_called);
+        let output = witnessed(witness, entry, || match body {
             Some(Body::Machine(command)) => {
-                self.execute(&mut context, command.erased(), Conditions::from_entry(entry))
+                self.execute(&mut context, command.erased(), conditions)
             }
             body => {
                 let command = body.and_then(Body::into_cluster_command);
@@ -163,6 +176,10 @@ impl Executor<'_> {
             }
         })?;
         *self.applied_index = index;
+        self.cluster.wall_time = context.entry.wall_time;
+        if skip::is_marked(entry) {
+            self.cluster.mark_skipped(index);
+        }
         self.cluster.hash_entry(entry);
         if is_written {
             self.database.on_written(entry, self.cluster);
@@ -176,24 +193,54 @@ impl Executor<'_> {
             id,
             entry_bytes: entry.size_bytes(),
             state_bytes: (before_bytes, self.target.size_bytes()),
-            state_hash: if self.is_compared(index) { self.target.state_hash()? } else { None },
+            state_hash: self.compared_hash(index, begins_interval)?,
+            begins_interval,
             proposal,
             output: if is_awaited { output } else { None },
             changes_cluster,
         })
     }
 
-    /// Whether the members compare their states after the entry at `index`.
-    fn is_compared(&self, index: Index) -> bool {
+    fn context(&self, committed: &Committed, conditions: Conditions) -> Context {
+        let &Committed { ref entry, is_awaited, is_replay, .. } = committed;
+        Context {
+            index: entry.id.index,
+            term: entry.id.term,
+            time: entry.time,
+            wall_time: self.cluster.wall_time.max(conditions.wall_time.unwrap_or_default()),
+            seed: next_log_hash(self.cluster.log_hash().unwrap_or(0), entry),
+            feature_level: self.cluster.machine_level(),
+            library_level: self.cluster.library_level.0,
+            is_awaited,
+            is_replay,
+            ..Context::default()
+        }
+    }
+
+    /// Returns the state hash, if the members compare their states after the entry at `index`.
+    fn compared_hash(
+        &self,
+        index: Index,
+        begins_interval: bool,
+    ) -> Result<Option<u64>, ApplyError> {
         // States are compared more often at the start of the log, because the members may have
         // begun with different states.
-        let is_due = index.0.is_multiple_of(self.compare_entries)
-            || index.0 < self.compare_entries && index.0.is_power_of_two();
+        let entries = self.oversight.compare_entries;
+        let is_due = begins_interval
+            || index.0.is_multiple_of(entries)
+            || index.0 < entries && index.0.is_power_of_two();
         // Inherited states are expected to differ until one is chosen.
-        is_due
-            && !matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
-            && !self.cluster.may_hash_differently(self.machine_type)
-            && !self.has_stored(index.next())
+        if !is_due
+            || matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
+            || self.cluster.may_hash_differently(self.machine_type)
+            || self.has_stored(index.next())
+        {
+            return Ok(None);
+        }
+        Ok(self.target.state_hash()?.or_else(|| match &self.target {
+            Target::Worker(machine) if begins_interval => machine.snapshot_hash(),
+            Target::EventLoop(_) | Target::Worker(_) | Target::Transaction(_) => None,
+        }))
     }
 
     /// Applies a state machine command if its preconditions on the term and the client session
@@ -225,7 +272,8 @@ impl Executor<'_> {
         if let Some(once) = once {
             let encoded = match &output {
                 _ if keeps_outputs => context.entry.kept_output.take(),
-                Some(output) => output.encode(),
+                Some(Ok(output)) => output.encode(),
+                Some(Err(_)) => Some(Bytes::from_static(INVALID_OUTPUT)),
                 None => self.database.take_output(index),
             };
             if self.machine_type.has_database
@@ -238,14 +286,18 @@ impl Executor<'_> {
                 Arc::make_mut(self.sessions).record(&once, (index, time), encoded);
             }
         }
-        Ok(output.map(Ok))
+        Ok(output)
     }
 
     /// Returns the stored output of a command that was applied before, or the reason why the
     /// command must not be applied. Returns `None` for a new command.
     fn earlier_result(&self, once: &Once, entry: &Context) -> Option<Result<Bytes, Failure>> {
         Some(Err(match self.sessions.seen(once, (entry.index, entry.time)) {
+            Seen::New if once.id.is_key() && entry.wall_time < self.cluster.keys_lost_until => {
+                Failure::KeysLost
+            }
             Seen::New => return None,
+            Seen::Applied(Some(INVALID_OUTPUT)) => Failure::Invalid,
             Seen::Applied(Some(output)) => return Some(Ok(Bytes::copy_from_slice(output))),
             Seen::Applied(None) => Failure::OutputLost,
             Seen::Expired => Failure::SessionExpired,
@@ -272,8 +324,19 @@ impl Executor<'_> {
         removed: &[NodeId],
     ) -> Result<(), ApplyError> {
         let event = match command {
-            Some(ClusterCommand::RaiseLevel { level, library_level, history_id, schema }) => {
+            Some(ClusterCommand::RaiseLevel {
+                level,
+                library_level,
+                history_id,
+                schema,
+                checksums,
+            }) => {
+                if checksums.len() > self.cluster.checksums.len() {
+                    check_migrations(&self.machine_type.migration_checksums(), &checksums)?;
+                    self.cluster.checksums = checksums;
+                }
                 self.cluster.library_level = self.cluster.library_level.max(library_level);
+                context.entry.library_level = self.cluster.library_level.0;
                 self.cluster.history_id = self.cluster.history_id.or(HistoryId::new(history_id));
                 if level > self.cluster.level {
                     if !self.has_stored(context.entry.index)
@@ -363,17 +426,29 @@ impl Executor<'_> {
     }
 }
 
-/// Runs `apply`, and adds the index of the entry to the message if it panics.
-fn name_index_in_panic<T>(index: Index, apply: impl FnOnce() -> T) -> T {
-    catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|panic| {
-        let text = panic
-            .downcast_ref::<String>()
-            .map(String::as_str)
-            .or(panic.downcast_ref::<&str>().copied());
-        resume_unwind(Box::new(format!(
-            "the state machine panicked at index {}: {}",
-            index.0,
-            text.unwrap_or("?")
-        )))
-    })
+/// Runs `apply` for `entry` in front of the witness, and adds the index to the message of a panic.
+fn witnessed<T>(
+    witness: Option<&dyn skip::Witness>,
+    entry: &Entry,
+    apply: impl FnOnce() -> Result<T, ApplyError>,
+) -> Result<T, ApplyError> {
+    if let Some(witness) = witness {
+        witness.begin(entry);
+    }
+    let result = catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|panic| {
+        let index = entry.id.index.0;
+        let text = panic_text(&*panic);
+        resume_unwind(Box::new(format!("the state machine panicked at index {index}: {text}")))
+    });
+    if let Some(witness) = witness
+        && !matches!(result, Err(ApplyError::Database(_) | ApplyError::Upgrade { .. }))
+    {
+        witness.end();
+    }
+    result
+}
+
+pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    let owned = panic.downcast_ref::<String>().map(String::as_str);
+    owned.or(panic.downcast_ref::<&str>().copied()).unwrap_or("?")
 }

@@ -5,11 +5,13 @@ use std::collections::VecDeque;
 use tenure_raft::{Configuration, Entry, Payload};
 
 use super::executor::{Executor, Target};
-use super::{ApplyError, Committed, Outcome, decode, needs_transaction, removed_between};
+use super::{
+    ApplyError, Committed, Outcome, Oversight, decode, needs_transaction, removed_between,
+};
 use crate::FeatureLevel;
 use crate::machine::{AnyOutput, Effects};
 use crate::membership::cluster_state::ClusterCommand;
-use crate::proposal::command;
+use crate::proposal::command::{self, Body};
 use crate::request::Failure;
 use crate::state::State;
 
@@ -19,7 +21,9 @@ pub struct ApplyJob {
     pub(crate) state: Box<State>,
     pub(crate) entries: VecDeque<Committed>,
     pub(crate) level: FeatureLevel,
-    pub(crate) compare_entries: u64,
+    pub(crate) oversight: Oversight,
+    /// An entry that raises the feature level, to be applied on trial instead of `entries`.
+    pub(crate) trial: Option<Entry>,
     /// The job stops early once the state machine holds this many bytes in memory that a checkpoint
     /// would move to files (unsaved bytes). Even a small
     /// entry may add many.
@@ -34,6 +38,8 @@ pub struct ApplyDone {
     pub(crate) effects: Effects,
     /// The entries that were not applied.
     pub(crate) remaining: VecDeque<Committed>,
+    /// The result of the job's trial, if it was one.
+    pub(crate) trial: Option<Result<(), String>>,
     /// The error that stopped the job before its last entry, if any.
     pub error: Option<ApplyError>,
 }
@@ -44,8 +50,17 @@ impl ApplyJob {
     /// database, the entries are one transaction.
     #[must_use]
     pub fn run(self) -> ApplyDone {
-        let ApplyJob { mut state, mut entries, level, compare_entries, max_unsaved_bytes } = self;
-        let count = entries.iter().take_while(|it| !needs_admission(&it.entry)).count();
+        let ApplyJob { mut state, mut entries, level, oversight, trial, max_unsaved_bytes } = self;
+        let mut effects = Effects::default();
+        if let Some(entry) = trial {
+            let result = state.try_upgrade(entry, level);
+            let error = result.as_ref().err().cloned();
+            let trial = result.ok();
+            let outcomes = Vec::new();
+            return ApplyDone { state, outcomes, effects, remaining: entries, trial, error };
+        }
+        let is_admitted = |it: &&Committed| !it.is_refused && !needs_admission(&it.entry);
+        let count = entries.iter().take_while(is_admitted).count();
         let outcomes = Vec::with_capacity(count);
         let mut batch = Progress {
             entries: &entries.make_contiguous()[..count],
@@ -53,11 +68,10 @@ impl ApplyJob {
             max_unsaved_bytes,
             outcomes,
         };
-        let mut effects = Effects::default();
-        let error = state.apply_batch(&mut batch, compare_entries, &mut effects).err();
+        let error = state.apply_batch(&mut batch, &oversight, &mut effects).err();
         let outcomes = batch.outcomes;
         entries.drain(..outcomes.len());
-        ApplyDone { state, outcomes, effects, remaining: entries, error }
+        ApplyDone { state, outcomes, effects, remaining: entries, trial: None, error }
     }
 }
 
@@ -101,9 +115,13 @@ impl Progress<'_> {
             {
                 return Ok(Stop::NeedsTransaction);
             }
+            // A transaction has the commands of only one level, and so one set of rules.
+            let is_last = executor.target.machine().is_none()
+                && matches!(decoded, Some((_, Body::Cluster(ClusterCommand::RaiseLevel { .. }))));
             self.outcomes.push(executor.apply(committed, decoded, effects)?);
             let unsaved_bytes = executor.target.machine().map_or(0, |it| it.unsaved_bytes());
-            if unsaved_bytes >= self.max_unsaved_bytes || executor.database.is_receipt_full() {
+            let is_full = executor.database.is_receipt_full() || executor.target.is_full();
+            if is_last || is_full || unsaved_bytes >= self.max_unsaved_bytes {
                 break;
             }
         }
@@ -139,12 +157,17 @@ impl State {
             Payload::Empty | Payload::Command(_) => Vec::new(),
         };
         let mut batch = Progress {
-            entries: &[Committed { entry, removed, is_awaited, is_replay: true }],
+            entries: &[Committed {
+                removed,
+                is_awaited,
+                is_replay: true,
+                ..Committed::alone(entry)
+            }],
             level: FeatureLevel(self.machine_type().feature_level),
             max_unsaved_bytes: u64::MAX,
             outcomes: Vec::new(),
         };
-        self.apply_batch(&mut batch, 0, &mut Effects::default())?;
+        self.apply_batch(&mut batch, &Oversight::default(), &mut Effects::default())?;
         Ok(batch.outcomes.pop().expect("the entry was applied").output)
     }
 
@@ -152,7 +175,7 @@ impl State {
     fn apply_batch(
         &mut self,
         batch: &mut Progress<'_>,
-        compare_entries: u64,
+        oversight: &Oversight,
         effects: &mut Effects,
     ) -> Result<(), ApplyError> {
         let State { machine, cluster, sessions, database, applied_index, .. } = self;
@@ -165,7 +188,7 @@ impl State {
             database,
             applied_index,
             machine_type,
-            compare_entries,
+            oversight,
         };
         if batch.apply(executor, effects)? == Stop::Finished {
             return Ok(());
@@ -179,7 +202,7 @@ impl State {
                 database,
                 applied_index,
                 machine_type,
-                compare_entries,
+                oversight,
             };
             batch.apply(executor, effects).map(drop)
         })

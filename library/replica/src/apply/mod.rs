@@ -6,21 +6,27 @@
 
 mod executor;
 mod job;
+mod trial;
+
+use std::sync::Arc;
 
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload};
 
+pub(crate) use self::executor::panic_text;
 pub use self::job::{ApplyDone, ApplyJob};
-use crate::FeatureLevel;
 use crate::database::DatabaseError;
 use crate::identity::{HistoryId, LogDigest};
 use crate::machine::{AnyOutput, MachineType};
 use crate::membership::cluster_state::{ClusterCommand, ClusterState};
 use crate::proposal::command::{self, Body, CommandError, ProposalId};
 use crate::request::Failure;
+use crate::skip::Witness;
+use crate::{FeatureLevel, Incompatible};
 
 /// A committed entry, with the facts for applying it that come from outside the replicated state,
 /// such as whether a client waits for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Committed {
     pub(crate) entry: Entry,
     /// The members that the entry removes from the cluster.
@@ -29,9 +35,37 @@ pub(crate) struct Committed {
     pub(crate) is_awaited: bool,
     /// Whether the entry may have been applied before the restart: see `Context::is_replay`.
     pub(crate) is_replay: bool,
+    /// Whether the entry is the first of an interval of cluster time, so that the members compare
+    /// their states after it.
+    pub(crate) begins_interval: bool,
+    /// Whether this member [refuses](crate::skip) the entry, and may not skip it yet.
+    pub(crate) is_refused: bool,
 }
 
-/// The proposal id and the decoded command of an entry; `None` for an entry without a command.
+impl Committed {
+    /// Returns an entry that is applied outside a running member's sequence of entries.
+    fn alone(entry: Entry) -> Committed {
+        Committed {
+            entry,
+            removed: Vec::new(),
+            is_awaited: false,
+            is_replay: false,
+            begins_interval: false,
+            is_refused: false,
+        }
+    }
+}
+
+/// The ways in which a running member watches its state machine. By default there are none.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Oversight {
+    /// The number of entries between two comparisons of the members' states.
+    pub(crate) compare_entries: u64,
+    pub(crate) witness: Option<Arc<dyn Witness>>,
+}
+
+/// The proposal id and the decoded command of an entry; `None` for an entry without a command, or
+/// one that is skipped.
 pub(crate) type Decoded = Option<(ProposalId, Body)>;
 
 /// The error for a log entry that this release cannot execute.
@@ -58,6 +92,9 @@ pub(crate) fn decode(
     level: FeatureLevel,
 ) -> Result<Decoded, NotUnderstood> {
     let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
+    if command::is_skipped(bytes) {
+        return Ok(None);
+    }
     command::decode(machine_type, bytes, level)
         .map(Some)
         .map_err(|why| NotUnderstood { id: entry.id, why })
@@ -94,6 +131,8 @@ pub(crate) struct Outcome {
     pub(crate) state_bytes: (u64, u64),
     /// The state hash after the entry, if the members compare their states at this index.
     pub(crate) state_hash: Option<u64>,
+    /// Whether the entry is the first of an interval of cluster time.
+    pub(crate) begins_interval: bool,
     /// The proposal that the entry came from.
     pub(crate) proposal: Option<ProposalId>,
     /// The output, if a client of this member waits for it.
@@ -132,6 +171,9 @@ pub enum ApplyError {
     /// The machine's database has failed. The member must stop.
     #[error(transparent)]
     Database(#[from] DatabaseError),
+    /// The release has other migrations than the cluster. The member must stop.
+    #[error(transparent)]
+    Incompatible(#[from] Incompatible),
     /// `StateMachine::on_upgrade` failed. The member must stop.
     #[error(
         "the upgrade to feature level {level} failed: {why}. Remove the cause or correct the \

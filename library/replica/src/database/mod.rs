@@ -242,8 +242,8 @@ impl Ledger {
         let EntryId { term, .. } = entry.id;
         let feature_level = cluster.machine_level();
         self.stamp = Stamp::after(entry, cluster.log_hash());
-        self.details =
-            Some(Details { term, time: entry.time, feature_level, ..Details::default() });
+        let details = Details { term, time: entry.time, feature_level, ..Details::default() };
+        self.details = Some(Details { wall_time: cluster.wall_time, ..details });
     }
 
     /// Whether the database contains the entry at `index` already.

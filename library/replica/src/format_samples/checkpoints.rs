@@ -55,8 +55,7 @@ fn states(library_level: LibraryLevel) -> Vec<State> {
         let key = Once { id: SessionId::of_key(6), sequence: 7, owner, key_limits, ..session };
         sessions.record(&key, (Index(8), ClusterTime(9)), None);
         sessions.expire_below(Index(1));
-        let mut cluster = ClusterState::sample(inheritance, schema);
-        cluster.library_level = library_level;
+        let mut cluster = ClusterState::sample(inheritance, schema, library_level);
         let payload = Payload::Command("command".into());
         cluster.hash_entry(&Entry { id: entry_id(2, 2), time: ClusterTime(10), payload });
         let state = State::new(Text("text".to_owned()), Index(11));

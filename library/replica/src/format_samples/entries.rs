@@ -14,7 +14,7 @@ use crate::membership::cluster_state::ClusterCommand;
 use crate::proposal::command;
 use crate::{
     AnyCommand, Conditions, Context, KeyLimits, LibraryLevel, MachineType, ProposalId, SessionId,
-    Sessions, SnapshotReader, SnapshotWriter, StateMachine,
+    Sessions, SnapshotReader, SnapshotWriter, StateMachine, WallTime,
 };
 
 /// A state machine of an embedder, of which only the commands matter.
@@ -44,6 +44,7 @@ fn cluster_commands() -> Vec<ClusterCommand> {
         library_level: LibraryLevel::FIRST,
         history_id: 3,
         schema,
+        checksums: Vec::new(),
     };
     let mut commands = each_variant![
         ClusterCommand::RaiseLevel { .. } => raise(Schema::default()),
@@ -97,24 +98,36 @@ fn the_bytes_of_entries_at_library_level_2_change_only_with_the_version_of_the_h
         fingerprint: None,
         owner: NonZeroU64::new(6),
         key_limits: Some(KeyLimits { retention_s: NonZeroU32::MAX, max_bytes: 7 }),
+        wall_time: None,
     };
     // The entry has the computed fingerprint, which must not change either.
     let write = crate::EncodedWrite::new::<Machine>(&record(), conditions);
     let write = command::with_id(write.payload.expect("it can be encoded"), id);
-    let (library_level, schema) = (LibraryLevel::SECOND, Schema::default());
-    let raise = ClusterCommand::RaiseLevel { level: 2, library_level, history_id: 3, schema };
+    let write = command::with_wall_time(write, WallTime(8));
+    let library_level = LibraryLevel::SECOND;
+    let raises = [Vec::new(), vec![9, 10]].map(|checksums| {
+        let schema = Schema::default();
+        ClusterCommand::RaiseLevel { level: 2, library_level, history_id: 3, schema, checksums }
+    });
+    let [plain, with_checksums] = raises.map(|raise| command::encode_for_cluster(id, raise));
     let hash = library_level.mix_into(None).expect("it has a hash").get().to_le_bytes();
     let version = write[0];
-    let parts = [write, command::encode_for_cluster(id, raise), hash.to_vec().into()];
+    let skipped = command::marked_as_skipped(&write);
+    let parts = [write, plain, hash.to_vec().into(), with_checksums, skipped];
     assert_unchanged("entries-library-level-2", version, parts);
 }
 
 #[test]
 fn the_bytes_of_a_receipt_change_only_with_its_version() {
+    [WallTime(0), WallTime(10)].into_iter().for_each(assert_receipt_unchanged);
+}
+
+fn assert_receipt_unchanged(wall_time: WallTime) {
     let receipts = [Some(8), None].map(|state_hash| {
         let details = Details {
             term: Term(4),
             time: ClusterTime(5),
+            wall_time,
             feature_level: 6,
             release: 7,
             state_hash,

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, Index, NodeId, Term};
 
+use super::wall_time::WallTime;
+use crate::LibraryLevel;
+
 /// Information about the entry that is being applied, and the means to emit events of the type `E`.
 ///
 /// A unit test can create one:
@@ -25,12 +28,21 @@ pub struct Context<E = ()> {
     /// The term of the leader that appended the entry. The first entry of a term has no command.
     pub term: Term,
     /// The cluster time at which the leader appended the entry, in microseconds. The same on all
-    /// members. Cluster time starts at 0, never decreases, and stands still while all members are
-    /// down.
+    /// members. Cluster time starts at 0, never decreases, and stands still while the cluster has
+    /// no leader.
     pub time: ClusterTime,
+    /// The leader's wall-clock time when it appended the entry, or the latest such time of an
+    /// earlier entry if that is later. The same on all members. It is 0 at library level 1.
+    pub wall_time: WallTime,
+    /// A seed for random numbers, which differs between entries and between clusters. The same on
+    /// all members. It is no secret to anybody who has seen another entry's seed.
+    pub seed: u64,
     /// The cluster's [feature level](crate::StateMachine::FEATURE_LEVEL), from 1. The same on all
     /// members.
     pub feature_level: u8,
+    /// The cluster's library level: 1 while a member may still run version 0.2 of this library, and
+    /// then 2. The same on all members.
+    pub library_level: u8,
     /// Whether the command's output will be used. If not, the machine may skip the work of
     /// producing it. The flag differs between members, so it must not affect the state.
     pub is_awaited: bool,
@@ -42,14 +54,18 @@ pub struct Context<E = ()> {
     pub(crate) kept_output: Option<Bytes>,
 }
 
-/// The context of an awaited entry with index 1, in term 1, at time 0 and feature level 1.
+/// The context of an awaited entry with index 1, in term 1, at time 0, feature level 1 and the
+/// latest library level.
 impl<E> Default for Context<E> {
     fn default() -> Self {
         Context {
             index: Index(1),
             term: Term(1),
             time: ClusterTime(0),
+            wall_time: WallTime(0),
+            seed: 0,
             feature_level: 1,
+            library_level: LibraryLevel::LATEST.0,
             is_awaited: true,
             is_replay: false,
             events: Vec::new(),
@@ -85,10 +101,20 @@ impl<E> Context<E> {
         self.kept_output = Some(output);
     }
 
-    /// Returns a context of the same entry, for events of the type `F`.
-    pub(crate) fn with_event_type<F>(&self) -> Context<F> {
-        let Context { index, term, time, feature_level, is_awaited, is_replay, .. } = *self;
-        Context { index, term, time, feature_level, is_awaited, is_replay, ..Context::default() }
+    /// Returns a context of the same entry, without its events, for events of the type `F`.
+    pub fn with_event_type<F>(&self) -> Context<F> {
+        Context {
+            index: self.index,
+            term: self.term,
+            time: self.time,
+            wall_time: self.wall_time,
+            seed: self.seed,
+            feature_level: self.feature_level,
+            library_level: self.library_level,
+            is_awaited: self.is_awaited,
+            is_replay: self.is_replay,
+            ..Context::default()
+        }
     }
 }
 

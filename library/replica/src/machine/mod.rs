@@ -9,6 +9,7 @@ mod session_limits;
 pub(crate) mod sessions;
 mod snapshot;
 mod state_machine;
+mod wall_time;
 #[cfg(feature = "serde")]
 mod with_serde;
 
@@ -27,7 +28,9 @@ pub use self::sessions::{
 };
 pub use self::snapshot::{SnapshotReader, SnapshotWriter, View};
 pub use self::state_machine::{
-    Batch, CloneMethods, Database, DatabaseMethods, Digest, ReplayMethod, StateMachine, Transaction,
+    Batch, CloneMethods, Database, DatabaseMethods, Digest, InvalidCommand, ReplayMethod,
+    StateMachine, Transaction,
 };
+pub use self::wall_time::WallTime;
 #[cfg(feature = "serde")]
-pub use self::with_serde::{load_state, save_state};
+pub use self::with_serde::{hash_state, load_state, save_state};

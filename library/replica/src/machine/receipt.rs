@@ -4,15 +4,19 @@
 //! receipt = version:1 number:8 stamp replacement:stamp output… checksum:4
 //! stamp   = index:8 hash:8                   numbers are little endian
 //! output  = index:8 length:8 bytes
-//! details = term:8 time:8 feature_level:1 release:1 [state_hash:8]
+//! details = term:8 time:8 feature_level:1 release:1 [wall_time:8] [state_hash:8]
 //! ```
 //!
-//! The details are stored as the output of index 0, which no entry has.
+//! The details are stored as the output of index 0, which no entry has. Version 2 has the
+//! wall-clock time, and is written only if there is one: from library level 2 on.
 
 use bytes::{Buf, BufMut, Bytes};
 use tenure_raft::{ClusterTime, Entry, Index, Term};
 
-const VERSION: u8 = 1;
+use super::wall_time::WallTime;
+
+const VERSION_WITHOUT_WALL_TIME: u8 = 1;
+const VERSION: u8 = 2;
 
 /// The record that a [database](crate::Database) stores with each transaction.
 /// It identifies the cluster and the applied entries, and holds the outputs of client sessions.
@@ -52,6 +56,8 @@ pub(crate) struct Details {
     pub(crate) term: Term,
     /// The cluster time of that entry.
     pub(crate) time: ClusterTime,
+    /// The wall-clock time of that entry; 0 at library level 1.
+    pub(crate) wall_time: WallTime,
     /// The cluster's feature level after that entry; 0 if the data was only imported.
     pub(crate) feature_level: u8,
     /// The feature level of the release that has computed `state_hash`.
@@ -60,21 +66,29 @@ pub(crate) struct Details {
 }
 
 impl Details {
+    fn has_wall_time(self) -> bool {
+        self.wall_time > WallTime(0)
+    }
+
     fn encode(self) -> Bytes {
         let mut out = Vec::new();
         out.put_u64_le(self.term.0);
         out.put_u64_le(self.time.0);
         out.extend([self.feature_level, self.release]);
+        if self.has_wall_time() {
+            out.put_u64_le(self.wall_time.0);
+        }
         out.extend(self.state_hash.into_iter().flat_map(u64::to_le_bytes));
         out.into()
     }
 
-    fn decode(mut input: &[u8]) -> Option<Details> {
+    fn decode(mut input: &[u8], version: u8) -> Option<Details> {
         Some(Details {
             term: Term(input.try_get_u64_le().ok()?),
             time: ClusterTime(input.try_get_u64_le().ok()?),
             feature_level: input.try_get_u8().ok()?,
             release: input.try_get_u8().ok()?,
+            wall_time: WallTime(if version == VERSION { input.try_get_u64_le().ok()? } else { 0 }),
             state_hash: input.try_get_u64_le().ok(),
         })
     }
@@ -111,7 +125,8 @@ pub(crate) struct ReceiptBody {
 
 impl ReceiptBody {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = vec![VERSION];
+        let has_wall_time = self.details.is_some_and(Details::has_wall_time);
+        let mut out = vec![if has_wall_time { VERSION } else { VERSION_WITHOUT_WALL_TIME }];
         out.put_u64_le(self.number);
         for stamp in [self.stamp, self.replacement.unwrap_or_default()] {
             out.put_u64_le(stamp.index.0);
@@ -133,7 +148,10 @@ impl ReceiptBody {
         if crc32c::crc32c(body).to_le_bytes() != *checksum {
             return None;
         }
-        let mut input = body.strip_prefix(&[VERSION])?;
+        let (&version, mut input) = body.split_first()?;
+        if !matches!(version, VERSION_WITHOUT_WALL_TIME | VERSION) {
+            return None;
+        }
         let number = input.try_get_u64_le().ok()?;
         let stamp = take_stamp(&mut input)?;
         let replacement = Some(take_stamp(&mut input)?).filter(|it| *it != Stamp::default());
@@ -144,7 +162,7 @@ impl ReceiptBody {
             outputs.push((index, Bytes::copy_from_slice(input.split_off(..length)?)));
         }
         let details = match outputs.first() {
-            Some((Index(0), _)) => Some(Details::decode(&outputs.remove(0).1)?),
+            Some((Index(0), _)) => Some(Details::decode(&outputs.remove(0).1, version)?),
             _ => None,
         };
         Some(ReceiptBody { number, stamp, replacement, details, outputs })
@@ -163,7 +181,8 @@ mod tests {
     fn a_receipt_is_decoded_whole_or_not_at_all() {
         let stamp = Stamp { index: Index(7), hash: 8 };
         let outputs = vec![(Index(6), Bytes::new()), (Index(7), "output".into())];
-        let details = Some(Details { term: Term(2), state_hash: Some(9), ..Details::default() });
+        let details = Details { term: Term(2), state_hash: Some(9), ..Details::default() };
+        let details = Some(Details { wall_time: WallTime(10), ..details });
         let body = ReceiptBody { number: 3, stamp, replacement: Some(stamp), details, outputs };
         let bytes = body.encode();
         assert_eq!(ReceiptBody::decode(&bytes), Some(body));

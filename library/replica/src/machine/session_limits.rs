@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SessionLimits {
     pub(super) session_expiry_us: u64,
-    pub(super) key_expiry_us: u64,
+    pub(crate) key_expiry_us: u64,
     pub(super) max_keys: u64,
     pub(super) max_output_bytes: u64,
 }

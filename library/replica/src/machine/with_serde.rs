@@ -28,6 +28,12 @@ pub fn load_state<M: StateMachine + Serialize + DeserializeOwned>(
     tenure_codec::decode_state(&bytes, M::FEATURE_LEVEL)
 }
 
+/// Returns the hash of a whole state.
+#[doc(hidden)]
+pub fn hash_state(state: &impl Serialize) -> Option<u64> {
+    tenure_codec::hash_state(state)
+}
+
 /// Implements [`StateMachine::save`] and [`StateMachine::load`] for a machine with `Serialize` and
 /// `Deserialize`. Write it inside the `impl` block.
 ///
@@ -37,9 +43,21 @@ pub fn load_state<M: StateMachine + Serialize + DeserializeOwned>(
 /// error that names the path of the value, and keeps its log. The check needs memory for a second
 /// copy of the state and for the encoded snapshot. With [opaque types](crate::opaque_paths), it
 /// also needs memory for a second encoding, and up to 16 bytes for each field.
+///
+/// Unless the machine has a [`state_hash`](StateMachine::state_hash), the members compare hashes of
+/// their serialized states, which ignore the order within collections. Commands wait meanwhile. If
+/// the state has fields that may differ between members, skip them with `#[serde(skip)]`, or write
+/// `serde_snapshots!(without_hash)`.
 #[macro_export]
 macro_rules! serde_snapshots {
     () => {
+        $crate::serde_snapshots!(without_hash);
+
+        fn snapshot_hash(&self) -> ::std::option::Option<u64> {
+            $crate::hash_state(self)
+        }
+    };
+    (without_hash) => {
         fn save(&self, out: &mut $crate::SnapshotWriter<'_>) -> ::std::io::Result<()> {
             $crate::save_state(self, out)
         }

@@ -3,12 +3,15 @@
 //!
 //! ```text
 //! state   = level:1 flags:1 [number:8 term:8 index:8] history:8 [digest]
-//!           removed diverged [schema] [library_level:1]
+//!           removed diverged [schema] [library_level:1] [extras]
+//! extras  = wall_time:8 keys_lost_until:8 checksums skipped
+//! checksums = skipped = count:2 number:8…
 //! removed = diverged = count:2 id:8…            numbers are little endian
 //! flags   =  1                                  no quorum agrees on a state
 //!            2                                  unsettled; the number is the origin
 //!            4                                  unconfirmed; the number is the data hash
 //!            8, 16, 32                          schema, log digest, library level are present
+//!            64                                 the extras are present
 //! command = 1 level:1 history:8 [schema]        raise the feature level
 //!         | 2 id:8                              a member has diverged
 //!         | 3                                   no quorum agrees on a state
@@ -17,6 +20,7 @@
 //!         | 6                                   an unknown entry of the predecessor
 //!         | 7 id:16                             close a session
 //!         | 8 library_level:1 command           the command 1, with a library level above 1
+//!         | 9 checksums command                 the command 8, with the migrations' checksums
 //! ```
 
 use std::sync::Arc;
@@ -28,9 +32,9 @@ use tenure_raft::{Entry, EntryId, Index, NodeId, Term};
 use crate::LibraryLevel;
 use crate::identity::{HistoryId, LogDigest};
 use crate::machine::schema::Schema;
-use crate::machine::{MachineType, SessionId};
+use crate::machine::{MachineType, SessionId, WallTime};
 
-/// The maximum length of the lists of removed and of diverged members.
+/// The maximum length of the lists of removed members, diverged members and skipped entries.
 ///
 /// Removed ids are kept so that a server which missed its own removal can be informed of it.
 /// Forgetting old ids is harmless: they are random, and hardly ever reused.
@@ -54,6 +58,14 @@ pub(crate) struct ClusterState {
     /// Whether the members' states were found to differ, with no quorum for any of them.
     pub(crate) disagrees: bool,
     pub(crate) inheritance: Inheritance,
+    /// The latest wall-clock time of any applied entry.
+    pub(crate) wall_time: WallTime,
+    /// The time until which a request may be a retry of one whose idempotency key is lost.
+    pub(crate) keys_lost_until: WallTime,
+    /// The [checksums](crate::StateMachine::migration_checksums) of the levels that were reached.
+    pub(crate) checksums: Vec<u64>,
+    /// The indexes of the most recently [skipped](crate::skip) entries, oldest first.
+    skipped: Vec<Index>,
     /// The most recently removed members, oldest first.
     removed: Arc<Vec<NodeId>>,
     /// The members whose state differs from that of a quorum.
@@ -83,6 +95,7 @@ const UNCONFIRMED: u8 = 4;
 const HAS_SCHEMA: u8 = 8;
 const HAS_LOG_DIGEST: u8 = 16;
 const HAS_LIBRARY_LEVEL: u8 = 32;
+const HAS_EXTRAS: u8 = 64;
 
 /// A command that changes the cluster state. Leaders propose these commands themselves; only
 /// `CloseSession` comes from a client.
@@ -95,6 +108,8 @@ pub(crate) enum ClusterCommand {
         library_level: LibraryLevel,
         history_id: u64,
         schema: Schema,
+        /// The checksums of the migrations up to `level`; empty at library level 1.
+        checksums: Vec<u64>,
     },
     Diverged(NodeId),
     Disagreement,
@@ -137,11 +152,38 @@ impl ClusterState {
                 || self.level == 0 && machine_type.state_shape().is_known())
     }
 
-    /// Returns the cluster state for a new cluster that is restored from a backup. Only the levels
-    /// and the schema are kept.
+    /// Returns the cluster state for a new cluster that is restored from a backup. Only the levels,
+    /// their definitions and the wall-clock times are kept.
     pub(crate) fn for_new_cluster(self) -> ClusterState {
-        let ClusterState { level, library_level, schema, .. } = self;
-        ClusterState { level, library_level, schema, ..ClusterState::default() }
+        ClusterState {
+            level: self.level,
+            library_level: self.library_level,
+            schema: self.schema,
+            checksums: self.checksums,
+            wall_time: self.wall_time,
+            keys_lost_until: self.keys_lost_until,
+            ..ClusterState::default()
+        }
+    }
+
+    /// The lowest library level whose release can decode this value.
+    pub(crate) fn format_level(&self) -> LibraryLevel {
+        let lowest = if self.has_extras() { LibraryLevel::SECOND } else { LibraryLevel::FIRST };
+        self.library_level.max(lowest)
+    }
+
+    fn has_extras(&self) -> bool {
+        self.wall_time.max(self.keys_lost_until) > WallTime(0)
+            || !self.checksums.is_empty()
+            || !self.skipped.is_empty()
+    }
+
+    pub(crate) fn skipped(&self) -> &[Index] {
+        &self.skipped
+    }
+
+    pub(crate) fn mark_skipped(&mut self, index: Index) {
+        remember(&mut self.skipped, index);
     }
 
     /// Adds an entry to the digest of the log, after the entry has been executed.
@@ -198,6 +240,7 @@ impl ClusterState {
         let flags = if self.log.is_none() { flags } else { flags | HAS_LOG_DIGEST };
         let has_library_level = self.library_level > LibraryLevel::FIRST;
         let flags = if has_library_level { flags | HAS_LIBRARY_LEVEL } else { flags };
+        let flags = if self.has_extras() { flags | HAS_EXTRAS } else { flags };
         out.extend([self.level, flags | u8::from(self.disagrees)]);
         out.extend(numbers.into_iter().flatten().flat_map(u64::to_le_bytes));
         out.put_u64_le(HistoryId::bits(self.history_id));
@@ -205,15 +248,18 @@ impl ClusterState {
             log.encode(out);
         }
         for ids in [&self.removed[..], &self.diverged] {
-            out.put_u16_le(ids.len() as u16);
-            for id in ids {
-                out.put_u64_le(id.as_u64());
-            }
+            put_numbers(ids.iter().map(|id| id.as_u64()), out);
         }
         if !self.schema.is_empty() {
             self.schema.encode(out);
         }
         out.extend(has_library_level.then_some(self.library_level.0));
+        if self.has_extras() {
+            out.put_u64_le(self.wall_time.0);
+            out.put_u64_le(self.keys_lost_until.0);
+            put_numbers(self.checksums.iter().copied(), out);
+            put_numbers(self.skipped.iter().map(|index| index.0), out);
+        }
     }
 
     pub(crate) fn decode(input: &mut &[u8]) -> Option<ClusterState> {
@@ -224,25 +270,25 @@ impl ClusterState {
             let term = Term(input.try_get_u64_le().ok()?);
             Some((number, EntryId::new(Index(input.try_get_u64_le().ok()?), term)))
         };
-        let inheritance =
-            match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_DIGEST | HAS_LIBRARY_LEVEL) {
-                0 => Inheritance::Settled,
-                UNSETTLED => numbers().and_then(|(id, last)| {
-                    Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last })
-                })?,
-                UNCONFIRMED => numbers()
-                    .map(|(data_hash, last)| Inheritance::Unconfirmed { data_hash, last })?,
-                _ => return None,
-            };
+        let inheritance = match flags
+            & !(DISAGREES | HAS_SCHEMA | HAS_LOG_DIGEST | HAS_LIBRARY_LEVEL | HAS_EXTRAS)
+        {
+            0 => Inheritance::Settled,
+            UNSETTLED => numbers().and_then(|(id, last)| {
+                Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last })
+            })?,
+            UNCONFIRMED => {
+                numbers().map(|(data_hash, last)| Inheritance::Unconfirmed { data_hash, last })?
+            }
+            _ => return None,
+        };
         let disagrees = flags & DISAGREES != 0;
         let history_id = HistoryId::new(input.try_get_u64_le().ok()?);
         let log = if flags & HAS_LOG_DIGEST == 0 { None } else { Some(LogDigest::decode(input)?) };
         let mut ids = || -> Option<Vec<NodeId>> {
-            let count =
-                input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
-            (0..count).map(|_| NodeId::new(input.try_get_u64_le().ok()?)).collect()
+            take_numbers(input)?.into_iter().map(NodeId::new).collect()
         };
-        Some(ClusterState {
+        let mut state = ClusterState {
             level,
             history_id,
             log,
@@ -260,18 +306,45 @@ impl ClusterState {
             } else {
                 LibraryLevel(input.try_get_u8().ok()?)
             },
-        })
+            ..ClusterState::default()
+        };
+        if flags & HAS_EXTRAS != 0 {
+            state.wall_time = WallTime(input.try_get_u64_le().ok()?);
+            state.keys_lost_until = WallTime(input.try_get_u64_le().ok()?);
+            state.checksums = take_numbers(input)?;
+            state.skipped = take_numbers(input)?.into_iter().map(Index).collect();
+        }
+        Some(state)
     }
+}
+
+fn put_numbers(numbers: impl ExactSizeIterator<Item = u64>, out: &mut Vec<u8>) {
+    out.put_u16_le(numbers.len() as u16);
+    out.extend(numbers.flat_map(u64::to_le_bytes));
+}
+
+fn take_numbers(input: &mut &[u8]) -> Option<Vec<u64>> {
+    let count = input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
+    (0..count).map(|_| input.try_get_u64_le().ok()).collect()
 }
 
 #[cfg(test)]
 impl ClusterState {
-    /// Returns a state in which every field has something to encode.
-    pub(crate) fn sample(inheritance: Inheritance, schema: Schema) -> ClusterState {
+    /// Returns a state in which every field that the library level has is set.
+    pub(crate) fn sample(
+        inheritance: Inheritance,
+        schema: Schema,
+        library_level: LibraryLevel,
+    ) -> ClusterState {
         let history_id = HistoryId::from_random(3);
+        let extra = |number| (library_level > LibraryLevel::FIRST).then_some(number);
         ClusterState {
             level: 2,
-            library_level: LibraryLevel::FIRST,
+            library_level,
+            wall_time: WallTime(extra(6).unwrap_or(0)),
+            keys_lost_until: WallTime(extra(7).unwrap_or(0)),
+            checksums: Vec::from_iter(extra(8)),
+            skipped: Vec::from_iter(extra(9).map(Index)),
             schema,
             history_id: Some(history_id),
             log: Some(LogDigest::new(history_id, EntryId::new(Index(1), Term(1)))),
@@ -284,7 +357,7 @@ impl ClusterState {
 }
 
 /// Appends `id` unless the list contains it. Evicts the oldest id if the list is full.
-fn remember(ids: &mut Vec<NodeId>, id: NodeId) {
+fn remember<T: PartialEq>(ids: &mut Vec<T>, id: T) {
     if !ids.contains(&id) {
         if ids.len() == MAX_IDS {
             ids.remove(0);
@@ -296,7 +369,11 @@ fn remember(ids: &mut Vec<NodeId>, id: NodeId) {
 impl ClusterCommand {
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         match self {
-            ClusterCommand::RaiseLevel { level, library_level, history_id, schema } => {
+            ClusterCommand::RaiseLevel { level, library_level, history_id, schema, checksums } => {
+                if !checksums.is_empty() {
+                    out.push(9);
+                    put_numbers(checksums.into_iter(), out);
+                }
                 if library_level > LibraryLevel::FIRST {
                     out.extend([8, library_level.0]);
                 }
@@ -324,7 +401,12 @@ impl ClusterCommand {
         }
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<ClusterCommand> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<ClusterCommand> {
+        let mut checksums = Vec::new();
+        if let [9, rest @ ..] = bytes {
+            bytes = rest;
+            checksums = take_numbers(&mut bytes).filter(|_| bytes.starts_with(&[8]))?;
+        }
         let (library_level, bytes) = match bytes {
             [8, level, rest @ ..] if rest.starts_with(&[1]) => (LibraryLevel(*level), rest),
             bytes => (LibraryLevel::FIRST, bytes),
@@ -340,6 +422,7 @@ impl ClusterCommand {
                     library_level,
                     history_id,
                     schema,
+                    checksums,
                 })
             }
             [2, id @ ..] => {
@@ -394,6 +477,7 @@ mod tests {
         state.remove(id(7));
         state.remove(id(6));
         state.mark_diverged(id(2));
+        state.mark_skipped(Index(8));
         let mut bytes = Vec::new();
         let last = EntryId::new(Index(9), Term(2));
         for inheritance in [
@@ -415,6 +499,7 @@ mod tests {
                 level: 9,
                 library_level: LibraryLevel::LATEST,
                 history_id: 8,
+                checksums: vec![10, 11],
                 schema: Schema { has_sessions: true, ..Schema::default() },
             },
             ClusterCommand::Diverged(id(5)),

@@ -6,6 +6,7 @@ mod names;
 pub use self::early_commit::EarlyCommit;
 pub use self::names::OptionNames;
 use crate::placement::types::LeaderPlacement;
+use crate::skip::EntryName;
 use crate::{FeatureLevel, LibraryLevel};
 
 /// Settings of a [`Replica`](crate::Replica). Durations are in microseconds.
@@ -126,6 +127,11 @@ pub struct Options {
     /// The number of entries between two comparisons of the members' state hashes; 0 disables the
     /// comparison.
     pub compare_entries: u64,
+    /// The cluster time after a command within which the members compare their state hashes too; 0
+    /// disables that. It must be the same on all members.
+    pub compare_interval_us: u64,
+    /// The entries that this member has promised [never to apply](crate::skip).
+    pub refused: Vec<EntryName>,
     /// The number of entries that stay in the log although a checkpoint covers them, for followers
     /// that are slightly behind.
     pub catch_up_entries: u64,
@@ -215,6 +221,8 @@ impl Default for Options {
             acknowledged_us: 1_000_000,
             detect_forks: true,
             compare_entries: 1_024,
+            compare_interval_us: 30_000_000,
+            refused: Vec::new(),
             catch_up_entries: 5_000,
             catch_up_bytes: 64 << 20,
             max_held_log_bytes: 1 << 30,

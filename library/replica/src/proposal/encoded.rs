@@ -39,7 +39,9 @@ impl EncodedWrite {
         if conditions.session.is_some_and(|(id, sequence)| !id.is_key() || sequence == 0) {
             conditions.fingerprint = conditions.fingerprint.or_else(|| fingerprint(command));
         }
-        EncodedWrite::encode(MachineType::of::<M>(), &borrow_command::<M>(command), conditions)
+        let machine_type = MachineType::of::<M>();
+        let conditions = conditions.for_machine(machine_type);
+        EncodedWrite::encode(machine_type, &borrow_command::<M>(command), conditions)
     }
 
     fn encode(

@@ -10,7 +10,7 @@ use crate::checkpoint::job::{CheckpointDone, CheckpointOutcome};
 use crate::identity::{GrantedClaim, Hello, Verdict};
 use crate::job::Job;
 use crate::log::job::LogDone;
-use crate::machine::Garbage;
+use crate::machine::{Garbage, WallTime};
 use crate::message::{Acknowledged, PeerMessage, TakeoverMessage};
 
 impl Replica {
@@ -40,6 +40,13 @@ impl Replica {
         if self.health.next_round(&self.shared) <= self.shared.now {
             self.run_round();
         }
+    }
+
+    /// Reports a reading of the wall clock, which a leader writes into the commands that it
+    /// appends. Without this call, the time continues from [`Options::unix_time`](crate::Options).
+    pub fn on_wall_clock(&mut self, now: Time, wall_time: WallTime) {
+        self.shared.observe(now);
+        self.shared.wall_clock = (wall_time, now);
     }
 
     /// The time by which [`Replica::on_time`] must be called.
@@ -427,10 +434,10 @@ impl Replica {
     /// applied are queued again.
     pub fn on_apply_done(&mut self, now: Time, done: ApplyDone) {
         self.shared.observe(now);
-        let ApplyDone { state, outcomes, effects, remaining, error } = done;
+        let ApplyDone { state, outcomes, effects, remaining, trial, error } = done;
         if let Some(error) = &error
             && (self.shared.machine_type.has_database
-                || matches!(error, ApplyError::Upgrade { .. }))
+                || matches!(error, ApplyError::Upgrade { .. } | ApplyError::Incompatible(_)))
         {
             // No read may see the rest of a failed transaction or upgrade.
             self.shared.push(Job::Discard(Garbage::new(state)));
@@ -439,6 +446,9 @@ impl Replica {
         }
         self.replace_state(*state);
         self.applier.end_job(&mut self.shared, &mut self.slot, effects, remaining);
+        if let Some(result) = trial {
+            self.upgrade_trial.end(&mut self.shared, result);
+        }
         let last_applied = outcomes.last().map(|outcome| outcome.id.index);
         for outcome in outcomes {
             self.on_applied(outcome);
@@ -449,7 +459,10 @@ impl Replica {
         match error {
             Some(ApplyError::NotUnderstood(error)) => self.halt = Some(Halt::NotUnderstood(error)),
             Some(ApplyError::Unreadable { .. }) => self.pause_apply(),
-            Some(ApplyError::Database(_) | ApplyError::Upgrade { .. }) | None => {}
+            Some(
+                ApplyError::Database(_) | ApplyError::Upgrade { .. } | ApplyError::Incompatible(_),
+            )
+            | None => {}
         }
     }
 

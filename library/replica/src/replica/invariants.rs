@@ -52,7 +52,10 @@ pub fn check(replica: &Replica) {
         assert!(!state.is_fork, "only a worker has a fork of the state");
     }
     if storage.is_installing() {
-        assert!(!applier.is_running(), "no worker applies to a state that is being replaced");
+        assert!(
+            !applier.is_running() || applier.is_trial(),
+            "no worker applies to a state that is being replaced"
+        );
         assert!(!applier.has_entries(), "no entry waits for a state that is being replaced");
     }
     applier.check_invariants(&shared.node);

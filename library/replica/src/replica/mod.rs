@@ -11,7 +11,7 @@
 //!
 //! # Components
 //!
-//! A [`Replica`] consists of ten components, each in its own module and with private state:
+//! A [`Replica`] consists of eleven components, each in its own module and with private state:
 //!
 //! | component | owns |
 //! |---|---|
@@ -24,6 +24,7 @@
 //! | [`Health`] | the measurements of this member, and the reports of its peers |
 //! | [`Placement`] | all leadership transfers |
 //! | [`Levels`] | this release's feature level and schema, raising the cluster's level |
+//! | [`UpgradeTrial`] | the trial of a migration before the level rises |
 //! | [`Takeover`] | the status of an inherited state, the members' reports of theirs |
 //!
 //! No component imports or calls another. A method borrows [`Shared`] (the Raft node, the options,
@@ -58,12 +59,15 @@ mod status;
 mod storage;
 mod takeover;
 pub(crate) mod takeover_hooks;
+mod upgrade_trial;
 mod work;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_raft::takeover::inherit_log;
 use tenure_raft::{
-    ChangeError, Configuration, EntryId, Index, Node, NodeId, Restored, Time, TransferError,
+    ChangeError, Configuration, Entry, EntryId, Index, Node, NodeId, Restored, Time, TransferError,
 };
 
 use self::applier::Applier;
@@ -80,6 +84,7 @@ pub use self::status::{Lag, ReplicaStatus};
 use self::storage::Storage;
 use self::takeover::Takeover;
 pub use self::takeover::{Rejection, Settlement};
+use self::upgrade_trial::UpgradeTrial;
 use crate::identity::InitialState;
 use crate::log::size::LogSize;
 use crate::machine::{AnyCommand, FileId, StateMachine};
@@ -89,8 +94,9 @@ use crate::message::BackupProgress;
 use crate::proposal::command::Conditions;
 use crate::proposal::encoded::EncodedWrite;
 use crate::request::{Failure, Reply, RequestId};
+use crate::skip::{self, Witness};
 use crate::state::{Slot, State};
-use crate::{Impediment, MemberInfo, MemberRecord, Options};
+use crate::{Impediment, Incident, MemberInfo, MemberRecord, Options};
 
 /// One member of a cluster, without I/O. The caller passes in requests, messages and the time, and
 /// runs the jobs that [`Replica::poll_job`] returns.
@@ -111,6 +117,7 @@ pub struct Replica {
     placement: Placement,
     health: Health,
     levels: Levels,
+    upgrade_trial: UpgradeTrial,
     takeover: Takeover,
     /// The reason why this member must stop, once there is one.
     halt: Option<Halt>,
@@ -145,7 +152,7 @@ impl Replica {
         let is_inherited = record.history.initial_state == InitialState::Inherited;
         let levels = Levels::new(machine_type, options.feature_level, options.library_level);
         let storage = Storage::new(&state, log_size, restored.commit_index, levels.schema());
-        let applier = Applier::new(&restored, Peers::is_new_member(&restored));
+        let applier = Applier::new(&restored, Peers::is_new_member(&restored), &state, &options);
         let peers = Peers::new(record, &restored, &options, now);
         let mut node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         if is_inherited {
@@ -169,6 +176,7 @@ impl Replica {
             placement,
             health,
             levels,
+            upgrade_trial: UpgradeTrial::default(),
             takeover,
             halt: None,
         };
@@ -353,6 +361,22 @@ impl Replica {
     /// delay keeps growing if the timer's command is rejected, or does not move the timer.
     pub fn take_timer_delay_us(&mut self) -> Option<u64> {
         self.requests.take_timer_delay_us()
+    }
+
+    /// Removes and returns the latest incident, for the member's log.
+    pub fn take_incident(&mut self) -> Option<Incident> {
+        self.shared.incident.take()
+    }
+
+    /// Sets the observer that learns which entry the state machine is applying: see [`skip`].
+    pub fn set_witness(&mut self, witness: Arc<dyn Witness>) {
+        self.applier.set_witness(witness);
+    }
+
+    /// Marks those of the applied `entries` that were [skipped](skip). Call it for entries from the
+    /// log that go to a backup, so that a restore skips them too.
+    pub fn mark_skipped(&self, entries: &mut [Entry]) {
+        skip::mark_all(entries, self.slot.cluster().skipped());
     }
 
     // ---- Storage --------------------------------------------------------------------------------

@@ -32,7 +32,8 @@ impl Replica {
         if !is_active {
             return;
         }
-        if self.shared.node.role() == RoleKind::Leader {
+        // The trial of a migration would take as long on any other leader.
+        if self.shared.node.role() == RoleKind::Leader && !self.shared.holds_commands {
             let view = self.health.view(&self.shared, self.requests.write_times());
             if let Some(decision) = self.placement.decide(&self.shared, &view) {
                 self.placement.give_way(&mut self.shared, decision);

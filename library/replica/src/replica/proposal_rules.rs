@@ -44,11 +44,14 @@ impl ProposalRules {
             // The write closes a session.
             return if schema.has_sessions { Ok(command) } else { Err(NO_SESSIONS.to_owned()) };
         }
-        if cluster.library_level < LibraryLevel::SECOND && conditions.session.is_some() {
+        if cluster.library_level < LibraryLevel::SECOND
+            && (conditions.session.is_some() || conditions.wall_time.is_some())
+        {
             if conditions.key_limits.is_some() {
                 return Err("idempotency keys are new".to_owned());
             }
-            let known = Conditions { fingerprint: None, owner: None, ..conditions };
+            let known =
+                Conditions { fingerprint: None, owner: None, wall_time: None, ..conditions };
             command = command::with_conditions(&command, known);
         }
         if *level == 0 || *level >= shared.machine_type.feature_level {

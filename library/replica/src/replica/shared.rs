@@ -7,10 +7,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use tenure_raft::{ClusterTime, Configuration, EntryId, Node, NodeId, Term, Time};
+use bytes::Bytes;
+use tenure_raft::{ClusterTime, Configuration, EntryId, Node, NodeId, ProposeError, Term, Time};
 
+use crate::incident::Incident;
 use crate::job::Job;
-use crate::machine::{AnyOutput, MachineType, Shape};
+use crate::machine::{AnyOutput, MachineType, Shape, WallTime};
 use crate::membership::cluster_state::{ClusterCommand, ClusterState};
 use crate::message::PeerMessage;
 use crate::proposal::command::{self, ProposalId};
@@ -28,6 +30,12 @@ pub(super) struct Shared {
     pub(super) node: Node,
     /// The latest time that any input has reported.
     pub(super) now: Time,
+    /// The latest reading of the wall clock, with the time at which it was read.
+    pub(super) wall_clock: (WallTime, Time),
+    /// Whether this leader appends no commands, because it is trying a migration.
+    pub(super) holds_commands: bool,
+    /// The latest incident that the caller has not taken yet.
+    pub(super) incident: Option<Incident>,
     /// The outbox: the jobs that the caller has not polled yet, oldest first.
     jobs: VecDeque<Job>,
 }
@@ -41,7 +49,18 @@ impl Shared {
         node: Node,
         now: Time,
     ) -> Self {
-        Shared { identity, options, machine_type, command_shape, node, now, jobs: VecDeque::new() }
+        Shared {
+            wall_clock: (WallTime(0).after(options.unix_time), now),
+            identity,
+            options,
+            machine_type,
+            command_shape,
+            node,
+            now,
+            holds_commands: false,
+            incident: None,
+            jobs: VecDeque::new(),
+        }
     }
 
     /// Advances the time to `now`, unless it is later already.
@@ -96,6 +115,18 @@ impl Shared {
         }
     }
 
+    /// As the leader, appends an encoded command, with the wall-clock time if it has room for that.
+    pub(super) fn propose(&mut self, mut command: Bytes) -> Result<EntryId, ProposeError> {
+        if self.holds_commands {
+            // Proposers treat this like any short pause of the leader: they try again.
+            return Err(ProposeError::TransferInProgress { target: self.node.id() });
+        }
+        if self.machine_type.has_wall_clock {
+            command = command::with_wall_time(command, self.wall_time());
+        }
+        self.node.propose(self.now, command)
+    }
+
     /// As the leader, proposes a change to the cluster's metadata. Returns the id of its entry, or
     /// `None` if it was not appended.
     pub(super) fn propose_for_cluster(&mut self, command: ClusterCommand) -> Option<EntryId> {
@@ -104,6 +135,12 @@ impl Shared {
 
     pub(super) fn cluster_time(&self) -> ClusterTime {
         self.node.cluster_time_at(self.now)
+    }
+
+    /// The time by this member's own wall clock.
+    pub(super) fn wall_time(&self) -> WallTime {
+        let (reading, read_at) = self.wall_clock;
+        WallTime(reading.0.saturating_add(self.now.since_us(read_at)))
     }
 
     /// The member's current term, and the index up to which its log is durable.

@@ -45,6 +45,9 @@ pub struct ReplicaStatus {
     pub pending_writes: usize,
     /// The number of pending client reads.
     pub pending_reads: usize,
+    /// The reason why the feature level does not rise, if this member has tried the migration as
+    /// the leader, and that has failed.
+    pub upgrade_failure: Option<String>,
 }
 
 /// A follower's replication lag.
@@ -89,7 +92,14 @@ impl Replica {
             refuses_puts: self.storage.space().refuses_puts(&self.shared.node),
             pending_writes,
             pending_reads,
+            upgrade_failure: self.upgrade_failure().map(str::to_owned),
         }
+    }
+
+    /// See [`ReplicaStatus::upgrade_failure`].
+    pub fn upgrade_failure(&self) -> Option<&str> {
+        let is_behind = self.feature_level() < self.shared.options.feature_level.0;
+        self.upgrade_trial.failure().filter(|_| is_behind)
     }
 
     /// The numbers of pending client writes and of pending client reads, in that order.

@@ -3,9 +3,9 @@
 //!
 //! The order of the steps determines the order of the jobs.
 
-use tenure_raft::{Effect, Entry, Envelope, Event, Index, NodeId, Time};
+use tenure_raft::{Effect, Entry, Envelope, Event, Index, LogSlice, Message, NodeId, Time};
 
-use super::applier::{FastEntry, Remedy};
+use super::applier::{FastEntry, Remedy, compare_interval_us};
 use super::proposal_rules::ProposalRules;
 use super::storage::{Installed, unsaved_limit_bytes};
 use super::{Halt, Replica};
@@ -21,6 +21,7 @@ use crate::options::EarlyCommit;
 use crate::placement::types::Impediment;
 use crate::proposal::command::Body;
 use crate::request::Reply;
+use crate::skip;
 use crate::state::State;
 
 /// The minimum interval between the database transactions of a follower that has no requests, in
@@ -39,8 +40,11 @@ impl Replica {
         if !self.shared.has_jobs() && self.halt.is_none() {
             self.storage.maintain_copies(&mut self.shared, &mut self.slot);
             self.checkpoint_if_due();
-            self.storage.begin_install(&mut self.shared, &mut self.slot);
+            if !self.applier.is_trial() {
+                self.storage.begin_install(&mut self.shared, &mut self.slot);
+            }
             self.apply_slow_entries();
+            self.try_upgrade();
         }
         let job = self.shared.pop_job();
         if let Some(Job::Log(job)) = &job {
@@ -79,7 +83,7 @@ impl Replica {
                 | self.settle()
                 | self.raise_level()
                 | self.propose_leader_command();
-            let has_fired = self.run_timers() | self.maintain_files();
+            let has_fired = self.run_timers() | self.maintain_files() | self.prompt_comparison();
             let has_changed = self.membership.run_change_tasks(&mut self.shared, &self.slot);
             if !has_changed && !has_raised && !has_fired {
                 break;
@@ -143,7 +147,15 @@ impl Replica {
         }
     }
 
-    pub(super) fn send_raft(&mut self, envelope: Envelope) {
+    pub(super) fn send_raft(&mut self, mut envelope: Envelope) {
+        let skipped = self.slot.cluster().skipped();
+        if let Message::AppendEntries { slice, .. } = &mut envelope.message
+            && skipped.last().is_some_and(|&index| index > slice.prev().index)
+        {
+            let mut entries = slice.entries().to_vec();
+            skip::mark_all(&mut entries, skipped);
+            *slice = LogSlice::parse(slice.prev(), entries).expect("only payloads have changed");
+        }
         self.requests.on_raft_send(&envelope);
         self.shared.send(envelope.to, PeerMessage::Raft(envelope));
     }
@@ -155,7 +167,8 @@ impl Replica {
         if entries.first().is_some_and(|first| first.id.index == Index(1)) {
             self.takeover.inherit_empty_state(&self.shared, &mut self.slot);
         }
-        self.applier.enqueue(&self.shared.node, entries, |id| self.requests.awaits(id));
+        let awaits = |id| self.requests.awaits(id);
+        self.applier.enqueue(&self.shared, self.slot.cluster(), entries, awaits);
         self.apply_fast_entries();
     }
 
@@ -187,7 +200,10 @@ impl Replica {
         if let Some(index) = last_applied {
             self.shared.node.on_applied(self.shared.now, index);
         }
-        if self.takeover.is_rejected() && !self.applier.is_running() && self.applier.has_entries() {
+        if !self.applier.is_running()
+            && self.applier.has_entries()
+            && (self.takeover.is_rejected() || self.applier.report_refusal(&mut self.shared))
+        {
             self.pause_apply();
         }
     }
@@ -225,18 +241,31 @@ impl Replica {
     fn apply_slow_entries(&mut self) {
         if self.next_apply_deadline() <= self.shared.now {
             let max_unsaved_bytes = unsaved_limit_bytes(&self.shared.options);
-            self.applier.begin_job(&mut self.shared, &mut self.slot, max_unsaved_bytes);
+            self.applier.begin_job(&mut self.shared, &mut self.slot, max_unsaved_bytes, None);
         }
+    }
+
+    /// Hands a migration to the apply worker for its trial, if one is due.
+    fn try_upgrade(&mut self) {
+        if !self.applier.is_running()
+            && self.may_lend_for_apply()
+            && let Some(entry) = self.upgrade_trial.begin(&self.shared)
+        {
+            self.applier.begin_job(&mut self.shared, &mut self.slot, u64::MAX, Some(entry));
+        }
+    }
+
+    fn may_lend_for_apply(&self) -> bool {
+        self.slot.state().is_some()
+            && !self.storage.blocks_apply(&self.shared, &self.slot)
+            && !self.storage.blocks_transactions()
     }
 
     /// The time at which a slow entry can be handed to the apply worker.
     pub(super) fn next_apply_deadline(&self) -> Time {
         let Some(at) = self.applier.slow_at() else { return Time::NEVER };
-        let must_wait = self.slot.state().is_none()
-            || self.storage.blocks_apply(&self.shared, &self.slot)
-            || self.storage.blocks_transactions();
         let is_leader = self.shared.node.leader_id() == Some(self.shared.node.id());
-        if must_wait {
+        if !self.may_lend_for_apply() {
             Time::NEVER
         } else if self.shared.machine_type.has_database && !is_leader && self.pending() == (0, 0) {
             at.max(self.applier.job_began_at().after(TRANSACTION_INTERVAL_US))
@@ -249,11 +278,11 @@ impl Replica {
     pub(super) fn on_applied(&mut self, outcome: Outcome) {
         let id = outcome.id;
         self.applier.on_applied(id);
-        // The states after the entries that were recovered at the start are not compared.
-        if let Some(hash) = outcome.state_hash
-            && !self.applier.is_recovered(id.index)
-        {
-            self.integrity.note_state_hash(&mut self.shared, self.slot.cluster(), id.index, hash);
+        let is_recovered = self.applier.is_recovered(id.index);
+        self.integrity.on_applied(&mut self.shared, self.slot.cluster(), &outcome, is_recovered);
+        if self.slot.cluster().skipped().last() == Some(&id.index) {
+            // Until then, a restart of all members would need the reports of all again.
+            self.storage.request_checkpoint();
         }
         self.storage.on_applied(id.index, outcome.entry_bytes as u64, outcome.state_bytes);
         if outcome.changes_cluster {
@@ -306,7 +335,8 @@ impl Replica {
         let cluster = self.slot.cluster();
         // A member that is still inheriting does not wait for the level, because the predecessor's
         // log has no levels.
-        let knows_level = self.levels.knows_level(cluster, self.applier.has_caught_up())
+        let has_caught_up = self.applier.has_caught_up();
+        let knows_level = self.levels.knows_level(self.shared.machine_type, cluster, has_caught_up)
             || self.takeover.is_inheriting(&self.shared.node);
         ProposalRules {
             allowed_level: self.levels.allowed_level(cluster),
@@ -369,13 +399,24 @@ impl Replica {
     }
 
     fn raise_level(&mut self) -> bool {
-        let own_info = self.membership.own_info();
-        self.levels.raise_level(
-            &mut self.shared,
+        let wanted = self.levels.next_raise(
+            &self.shared,
             self.slot.cluster(),
-            own_info,
+            self.membership.own_info(),
             self.peers.record(),
-        )
+            self.upgrade_trial.has_failed(self.shared.now),
+        );
+        let raise = self.upgrade_trial.review(&mut self.shared, wanted);
+        raise.is_some_and(|raise| self.levels.append(&mut self.shared, raise))
+    }
+
+    /// Appends an empty entry if the members' states are due for a comparison. A leader wakes up
+    /// for its heartbeats, so this needs no deadline. Returns whether an entry was appended.
+    fn prompt_comparison(&mut self) -> bool {
+        let interval_us = compare_interval_us(&self.shared, self.slot.cluster());
+        self.integrity.next_comparison(&self.shared, interval_us) <= self.shared.now
+            && !self.storage.space().refuses_puts(&self.shared.node)
+            && self.shared.node.propose_nothing(self.shared.now).is_ok()
     }
 
     fn run_timers(&mut self) -> bool {
@@ -448,6 +489,10 @@ impl Replica {
                 let _ = self.shared.node.propose_nothing(self.shared.now);
             }
             Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_) => {}
+            Repair::Refusal { entry, is_skipped } => {
+                let cluster = self.slot.cluster();
+                self.applier.refusals.on_report(&mut self.shared, cluster, from, entry, is_skipped);
+            }
         }
     }
 

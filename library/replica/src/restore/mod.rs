@@ -14,7 +14,7 @@ use crate::database::IMPORT_INDEX;
 use crate::feature_level::{FeatureLevel, Incompatible, Release};
 use crate::identity::first_after;
 use crate::library_level::LibraryLevel;
-use crate::machine::{AnyMachine, SavedKeys};
+use crate::machine::{AnyMachine, SavedKeys, WallTime};
 use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
 use crate::state::State;
 
@@ -81,7 +81,7 @@ impl<D: Disk> Restore<D> {
         let release = Release::new(state.machine_type(), level);
         // Checked first, because an incompatible release best explains why the checkpoint does not
         // load.
-        release.check(state.cluster.level, state.cluster.library_level, &state.cluster.schema)?;
+        release.check_cluster(&state.cluster)?;
         loaded?;
         if state.applied_index != snapshot.last_included.index {
             return Err(RecoveryError::Mismatch(
@@ -183,7 +183,7 @@ impl<D: Disk> Replay<D> {
         let last_included = first_after(snapshot.last_included);
         (state.applied_index, state.cluster) =
             (last_included.index, state.cluster.for_new_cluster());
-        FirstCheckpoint { checkpoints, state, snapshot: Snapshot { last_included, ..snapshot } }
+        FirstCheckpoint::new(checkpoints, state, Snapshot { last_included, ..snapshot })
     }
 }
 
@@ -193,9 +193,15 @@ pub struct FirstCheckpoint<D: Disk> {
     checkpoints: CheckpointWorker<D>,
     state: State,
     snapshot: Snapshot,
+    /// The wall-clock time of the last write to an adopted database, which is 0 if unknown.
+    adopted_at: Option<WallTime>,
 }
 
 impl<D: Disk> FirstCheckpoint<D> {
+    fn new(checkpoints: CheckpointWorker<D>, state: State, snapshot: Snapshot) -> Self {
+        FirstCheckpoint { checkpoints, state, snapshot, adopted_at: None }
+    }
+
     /// Treats `machine` as the result of entry 1. `term` is the term of the cluster that the state
     /// comes from, or 0. `id` identifies the state in a database.
     ///
@@ -215,7 +221,7 @@ impl<D: Disk> FirstCheckpoint<D> {
         let last_included =
             EntryId { index: IMPORT_INDEX, ..first_after(EntryId::new(Index(0), term)) };
         let snapshot = Snapshot { last_included, ..Snapshot::default() };
-        Ok(FirstCheckpoint { checkpoints, state, snapshot })
+        Ok(FirstCheckpoint::new(checkpoints, state, snapshot))
     }
 
     /// Gives an [imported](Self::import) state the idempotency keys of the cluster that it comes
@@ -260,7 +266,25 @@ impl<D: Disk> FirstCheckpoint<D> {
         Arc::make_mut(&mut state.sessions).expire_below(last_included.index);
         let snapshot = Snapshot { last_included, time: details.time, ..Snapshot::default() };
         let level = if details.feature_level == 0 { feature_level } else { details.feature_level };
-        Ok(FirstCheckpoint { checkpoints, state, snapshot }.at_feature_level(level))
+        let adopted_at = Some(details.wall_time);
+        Ok(FirstCheckpoint { checkpoints, state, snapshot, adopted_at }.at_feature_level(level))
+    }
+
+    /// Lets the cluster begin at the latest library level, at the time `now`.
+    ///
+    /// An [adopted](Self::adopt) state has lost its idempotency keys. So the cluster accepts no key
+    /// until they would all have expired, counted from the last write if its time is known.
+    pub fn at_latest_library_level(mut self, now: WallTime) -> Self {
+        let limits = self.state.machine_type().session_limits;
+        let cluster = &mut self.state.cluster;
+        cluster.library_level = LibraryLevel::LATEST;
+        if let Some(written_at) = self.adopted_at {
+            cluster.wall_time = written_at;
+            let lost_at = if written_at == WallTime(0) { now } else { written_at };
+            let expiry_us = limits.map_or(0, |it| it.key_expiry_us);
+            cluster.keys_lost_until = WallTime(lost_at.0.saturating_add(expiry_us));
+        }
+        self
     }
 
     /// Declares that the imported state has had the upgrades up to `level`, or up to the machine's
@@ -284,7 +308,7 @@ impl<D: Disk> FirstCheckpoint<D> {
     ///
     /// Fails if the checkpoint cannot be written.
     pub fn write(self, configuration: Configuration) -> Result<(), RecoveryError> {
-        let FirstCheckpoint { mut checkpoints, state, snapshot } = self;
+        let FirstCheckpoint { mut checkpoints, state, snapshot, .. } = self;
         take_checkpoint(&mut checkpoints, Snapshot { configuration, ..snapshot }, state).map(drop)
     }
 }

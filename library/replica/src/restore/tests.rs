@@ -16,6 +16,7 @@ fn raise_level(level: u8) -> Entry {
         level,
         library_level: LibraryLevel::FIRST,
         history_id: 1,
+        checksums: Vec::new(),
         schema: Schema::default(),
     };
     Entry {

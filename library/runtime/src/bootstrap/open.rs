@@ -18,6 +18,7 @@ use crate::bootstrap::lost::{self, Loss};
 use crate::bootstrap::rivals::Endpoint;
 use crate::bootstrap::{force_new_cluster, join, log_owner};
 use crate::error::{OptionsError, StartError};
+use crate::failed_entry::load_refused;
 use crate::options::Options;
 
 /// A member that is ready to run.
@@ -293,6 +294,10 @@ pub(crate) async fn open(
     let id = record.identity.member_id;
     let seed = options.host.random();
     let mut start = Start { record, options: options.for_replica(id), log_options, seed };
+    if machine_type.has_safeguards {
+        let refused = load_refused(&member_disk, options.entry_to_skip()?, is_forcing);
+        start.options.refused = refused.map_err(file("record a refused entry in"))?;
+    }
     let mut state = State::new(machine, Index(0));
     if is_forcing {
         state = force_new_cluster::remove_other_members(

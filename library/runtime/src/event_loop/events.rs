@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use tenure_net::ReasonThrottle;
 use tenure_raft::{Event, NodeId, StepDownReason};
-use tenure_replica::AutomaticTransfer;
+use tenure_replica::{AutomaticTransfer, Incident};
 use tracing::{debug, info, trace, warn};
 
 /// Formats a member id in hexadecimal, as `member list` does.
@@ -98,5 +99,27 @@ pub(crate) fn log(member: NodeId, event: &Event) {
         Event::CommitAdvanced { commit } => {
             trace!(member, index = commit.index.0, "advanced commit index");
         }
+    }
+}
+
+/// Logs an incident, unless the same one was logged recently.
+pub(super) fn log_incident(incident: &Incident, throttle: &mut ReasonThrottle) {
+    let Some(times) = throttle.record(format!("{incident:?}")) else { return };
+    match incident {
+        Incident::UpgradeFailed { why } => tracing::error!(
+            error = why,
+            times,
+            "the feature level does not rise. Correct the data or the migration, or go back to the \
+             previous release"
+        ),
+        Incident::AwaitsRefusals { index, members } => warn!(
+            index = index.0,
+            members = list(members.iter().copied()),
+            "waiting for these members to refuse the entry too, before it is skipped"
+        ),
+        Incident::Skipped(index) => {
+            warn!(index = index.0, "skipping an entry that all members refuse");
+        }
+        other => warn!(incident = ?other, "the state machine needs attention"),
     }
 }

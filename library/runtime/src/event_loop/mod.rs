@@ -21,17 +21,18 @@ pub(crate) mod workers;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use tenure_net::LogThrottle;
+use tenure_net::{LogThrottle, ReasonThrottle};
 use tenure_raft::{Event, Index, Term, Time};
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::invariants::{self, Summary};
 use tenure_replica::takeover::{self, Settlement};
 use tenure_replica::{
     AnyOutput, ApplyError, ChangeApplied, ChangeFailure, Failure, Halt, Job, LogDone, LogJob,
-    Notice, OptionNames, Replica, Reply, RequestId,
+    Notice, OptionNames, Replica, Reply, RequestId, WallTime,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -42,6 +43,8 @@ use self::handshakes::Handshakes;
 use self::requests::{Callers, ChangeRequest, Proposer, Query, Request, Response};
 use self::workers::{RecordJob, Returned, Workers};
 use crate::error::ProposeError;
+use crate::feed::EventHistory;
+use crate::host::Host;
 use crate::input::{Input, Stop};
 use crate::metrics::{Elections, Metrics};
 use crate::observer::Observer;
@@ -78,6 +81,8 @@ pub(crate) struct Context {
     pub(crate) led_term: watch::Sender<Option<Term>>,
     pub(crate) applied: watch::Sender<Index>,
     pub(crate) notices: broadcast::Sender<Notice>,
+    pub(crate) history: Arc<EventHistory>,
+    pub(crate) host: Host,
     pub(crate) metrics: Metrics,
     pub(crate) observer: Box<dyn Observer>,
     pub(crate) predecessor: Option<Box<dyn Predecessor>>,
@@ -110,6 +115,7 @@ struct EventLoop {
     is_low_on_space: bool,
     late_timers: LogThrottle,
     apply_errors: LogThrottle,
+    incidents: ReasonThrottle,
     handshakes: Handshakes,
     backup: Backup,
 }
@@ -141,6 +147,7 @@ pub(crate) async fn run(replica: Replica, context: Context) -> Result<(), Stop> 
         is_low_on_space: false,
         late_timers: LogThrottle::default(),
         apply_errors: LogThrottle::default(),
+        incidents: ReasonThrottle::default(),
         handshakes: Handshakes::default(),
         backup: Backup::default(),
     };
@@ -152,6 +159,9 @@ pub(crate) async fn run(replica: Replica, context: Context) -> Result<(), Stop> 
         this.await_batch(deadline, &mut batch).await;
         this.context.observer.before_batch();
         let now = this.clock.now();
+        if this.replica.machine_type().has_wall_clock {
+            this.replica.on_wall_clock(now, WallTime(0).after(this.context.host.unix_time()));
+        }
         batch.inputs.iter_mut().for_each(|input| this.take_responses(now, input));
         for input in batch.inputs.drain(..) {
             match input {
@@ -297,6 +307,9 @@ impl EventLoop {
             }
         }
         self.publish_status();
+        if let Some(incident) = self.replica.take_incident() {
+            events::log_incident(&incident, &mut self.incidents);
+        }
         self.sync_members();
         self.handshakes.release(&self.replica);
         self.run_inspections();
@@ -331,7 +344,7 @@ impl EventLoop {
     }
 
     fn on_job(&mut self, job: Job) {
-        let Context { workers, peers, observer, metrics, predecessor, notices, .. } =
+        let Context { workers, peers, observer, metrics, predecessor, notices, history, .. } =
             &mut self.context;
         match job {
             Job::Send { to, mut message } => {
@@ -352,6 +365,7 @@ impl EventLoop {
             Job::SaveRecord(record) => workers.record.submit(RecordJob::Save(record)),
             Job::Discard(garbage) => workers.garbage.drop_in_background(garbage),
             Job::Notice(notice) => {
+                history.push(&notice);
                 // Sending fails if there is no subscriber.
                 let _ = notices.send(notice.clone());
                 observer.on_notice(notice, &workers.garbage);
@@ -467,6 +481,7 @@ impl EventLoop {
             tracing::info!(cluster = level, own, "feature level");
         }
         metrics.library_level.set(self.replica.library_level().0.into());
+        metrics.upgrade_failed.set(self.replica.upgrade_failure().is_some().into());
         if let Some(usage) = self.replica.key_usage() {
             metrics.idempotency_keys.set(usage.count as i64);
             metrics.idempotency_key_bytes.set(usage.bytes() as i64);
@@ -550,7 +565,8 @@ impl EventLoop {
             Input::Receiving { peer } => self.replica.on_receiving(now, peer),
             Input::Rerouted { peer } => self.replica.on_rerouted(now, peer),
             Input::NotSent { message } => self.replica.on_not_sent(now, message),
-            Input::LogDone(LogDone::Read { to, entries }) if to == self.replica.node().id() => {
+            Input::LogDone(LogDone::Read { to, mut entries }) if to == self.replica.node().id() => {
+                self.replica.mark_skipped(&mut entries);
                 self.backup.on_entries(entries);
             }
             Input::LogDone(done) => self.replica.on_log_done(now, done),

@@ -2,6 +2,7 @@
 //! and the wall clock.
 
 mod links;
+mod moment;
 mod mux;
 mod ports;
 mod socket_options;
@@ -27,6 +28,7 @@ use tenure_peer::Lane;
 use tracing::{Instrument, Span};
 
 use self::links::{Link, Links};
+pub(crate) use self::moment::Moment;
 use self::ports::Ports;
 pub(crate) use self::socket_options::prepare;
 use self::threads::Pools;

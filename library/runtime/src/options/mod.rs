@@ -11,11 +11,13 @@ use tenure_peer::MAX_FRAME_BYTES;
 use tenure_peer::{VERSIONS, Versions};
 use tenure_raft::NodeId;
 use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
+use tenure_replica::skip::EntryName;
 use tenure_replica::{EarlyCommit, FeatureLevel, LeaderPlacement, OptionNames};
 use tenure_wal::MAX_BATCH_BYTES;
 
 pub use self::settings::Options;
 use crate::error::OptionsError;
+use crate::failed_entry::SKIP_VARIABLE;
 use crate::host::{Groups, Host};
 use crate::initial_cluster::{self, InitialCluster};
 
@@ -51,6 +53,7 @@ impl Options {
             bootstrap_with_majority: false,
             replace_if_lost: false,
             force_new_cluster: false,
+            skip_entry: None,
             members_have_moved: false,
             tls: TlsSettings::default(),
             tls_protocol: TlsProtocol::default(),
@@ -79,6 +82,7 @@ impl Options {
             imitates_next_release: false,
             steps_down_at_stall: true,
             max_queued_events: 4_096,
+            max_retained_events: 16_384,
             max_unknown_peers: 32,
             max_handshakes: 64,
             option_names: &OptionNames::DEFAULT,
@@ -165,6 +169,7 @@ impl Options {
             has_ca || self.tls.is_empty() || !self.tls.requirements().contains(&true),
             "rules for the certificates of peers need tls.trusted_ca_file",
         )?;
+        self.entry_to_skip()?;
         let uses_initial_cluster = self.members_have_moved || !self.is_bootstrapped();
         if uses_initial_cluster { self.founders().map(drop) } else { Ok(()) }
     }
@@ -175,6 +180,18 @@ impl Options {
         // An unreadable directory must not be mistaken for an empty one. The error is reported when
         // the directory is opened.
         self.host.exists(&self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)) != Some(false)
+    }
+
+    /// Returns the entry that the operator wants to skip.
+    pub(crate) fn entry_to_skip(&self) -> Result<Option<EntryName>, OptionsError> {
+        let from_environment = || Some(std::env::var_os(SKIP_VARIABLE)?.to_string_lossy().into());
+        let text = self.skip_entry.clone().or_else(from_environment);
+        let name = text.filter(|it| !it.trim().is_empty()).map(|it| it.parse()).transpose();
+        name.map_err(|_| {
+            OptionsError::Invalid(
+                "TENURE_SKIP_ENTRY or skip_entry must name one entry, such as 1042-5f3a09c1d2e47b68",
+            )
+        })
     }
 
     /// Returns the peer protocol versions that this member announces in handshakes.

@@ -89,6 +89,13 @@ settings! {
     /// for disaster recovery after the permanent loss of a quorum. The option takes effect once,
     /// and again only after a start without it.
     force_new_cluster: bool,
+    /// The name of a log entry to skip, as the error of the member's last run gives it. By default
+    /// it is the value of the environment variable `TENURE_SKIP_ENTRY`.
+    ///
+    /// If the state machine has failed or hung at that entry in the last run, the member promises
+    /// never to apply it. The entry is skipped once all members have reported the same, or with
+    /// [`force_new_cluster`](Self::force_new_cluster()). Otherwise the option has no effect.
+    skip_entry: Option<String> as Into,
     /// Whether this member dials the other members at their URLs in `initial_cluster`, instead of
     /// those in the member list. This is for a cluster whose members have moved together, and
     /// cannot elect a leader. Stop the processes at the old addresses first. Once the cluster
@@ -185,6 +192,9 @@ settings! {
     /// [subscriber](crate::Member::subscribe) may fall behind; 4,096 by default. The value is
     /// rounded up to a power of two.
     max_queued_events: usize,
+    /// The number of the latest events that the member keeps in memory, so that a
+    /// [feed](crate::Member::feed) can resume before them; 16,384 by default.
+    max_retained_events: usize,
     /// The maximum number of inbound connections, per listener, from servers that are not known to
     /// be members; 32 by default.
     #[doc(hidden)]

@@ -29,11 +29,13 @@ pub(super) struct Output {
     /// empty.
     is_writing: bool,
     link: Link,
+    /// The connection's protocol version.
+    version: u32,
 }
 
 impl Output {
-    pub(super) fn new(writer: WriteHalf<Stream>, link: Link) -> Output {
-        Output { writer, buffer: BytesMut::new(), is_writing: false, link }
+    pub(super) fn new(writer: WriteHalf<Stream>, link: Link, version: u32) -> Output {
+        Output { writer, buffer: BytesMut::new(), is_writing: false, link, version }
     }
 
     /// Whether the socket has accepted all earlier frames.
@@ -42,6 +44,9 @@ impl Output {
     }
 
     pub(super) fn encode(&mut self, message: &PeerMessage) {
+        if !tenure_peer::is_in_version(message, self.version) {
+            return;
+        }
         let before_bytes = self.buffer.len();
         if let Err(error) = encode_frame(message, &mut self.buffer) {
             tracing::error!(%error, "dropped an oversized peer message");

@@ -85,6 +85,7 @@ impl fmt::Display for ShownMessage<'_> {
                     Repair::Response(data) => write!(f, "RepairResponse of {} bytes", data.len()),
                     Repair::NeedsSnapshot(index) => write!(f, "NeedsSnapshot {index}"),
                     Repair::NeedsEntry(index) => write!(f, "NeedsEntry {index}"),
+                    Repair::Refusal { entry, .. } => write!(f, "Refusal {entry}"),
                 }
             }
             PeerMessage::Takeover(TakeoverMessage::StateReport(_)) => {

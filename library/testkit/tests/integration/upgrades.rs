@@ -196,7 +196,13 @@ impl<const LEVEL: u8, const BUG: u8> StateMachine for Sum<LEVEL, BUG> {
     }
 
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
-        let length = if BUG == UNGATED_SNAPSHOT { LEVEL } else { input.feature_level() };
+        if BUG == UNGATED_SNAPSHOT {
+            let mut bytes = Vec::new();
+            input.read_to_end(&mut bytes)?;
+            self.0 = bytes.iter().fold(0, |sum, &byte| sum << 8 | u16::from(byte));
+            return Ok(());
+        }
+        let length = input.feature_level();
         let mut bytes = [0; 2];
         input
             .read_exact(&mut bytes[2 - usize::from(length)..])

@@ -339,7 +339,7 @@ impl<D: Disk> CheckpointWorker<D> {
             TEMPORARY_SEGMENT,
             Manifest {
                 snapshot: snapshot.clone(),
-                library_level: state.cluster.library_level,
+                library_level: state.cluster.format_level(),
                 segments,
                 files: files.clone(),
             },

@@ -147,7 +147,7 @@ impl<D: Disk> CheckpointWorker<D> {
             .load(state, end)
             .map_err(|error| not_loaded(error, &path))?;
         self.checkpoints.push(Manifest {
-            library_level: state.cluster.library_level,
+            library_level: state.cluster.format_level(),
             snapshot: Snapshot::default(),
             segments: Vec::new(),
             files,
@@ -211,7 +211,7 @@ impl<D: Disk> CheckpointWorker<D> {
             INCOMING_FILE,
             Manifest {
                 snapshot: snapshot.clone(),
-                library_level: cluster.library_level,
+                library_level: cluster.format_level(),
                 segments,
                 files: files.clone(),
             },

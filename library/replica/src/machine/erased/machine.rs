@@ -15,6 +15,7 @@ use crate::machine::files::SnapshotFiles;
 use crate::machine::receipt::Receipt;
 use crate::machine::snapshot::{SnapshotReader, SnapshotWriter, View};
 use crate::machine::state_machine::{Batch, DatabaseMethods, Digest, StateMachine};
+use crate::machine::wall_time::WallTime;
 
 /// Any [`StateMachine`], from which it is created with `From`.
 pub struct AnyMachine {
@@ -107,7 +108,10 @@ pub trait Machine: Any + Send {
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()>;
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
     fn next_timer(&self) -> Option<ClusterTime>;
+    fn next_wall_timer(&self) -> Option<WallTime>;
+    fn on_wall_timer(&self, now: WallTime) -> Option<AnyCommand>;
     fn state_hash(&self) -> Option<u64>;
+    fn snapshot_hash(&self) -> Option<u64>;
     fn cursor(&self) -> u128;
     fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()>;
     fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
@@ -223,6 +227,18 @@ impl<M: StateMachine> Machine for Typed<M> {
 
     fn state_hash(&self) -> Option<u64> {
         self.0.state_hash()
+    }
+
+    fn snapshot_hash(&self) -> Option<u64> {
+        self.0.snapshot_hash()
+    }
+
+    fn next_wall_timer(&self) -> Option<WallTime> {
+        self.0.next_wall_timer()
+    }
+
+    fn on_wall_timer(&self, now: WallTime) -> Option<AnyCommand> {
+        Some(AnyCommand::new::<M>(self.0.on_wall_timer(now)?))
     }
 
     fn cursor(&self) -> u128 {

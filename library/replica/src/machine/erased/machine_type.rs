@@ -12,6 +12,7 @@ use crate::machine::state_machine::StateMachine;
 
 /// The description of a [`StateMachine`] type, for code that is not generic over that type.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a constant of the trait")]
 pub struct MachineType {
     /// [`StateMachine::FEATURE_LEVEL`].
     pub feature_level: u8,
@@ -22,8 +23,16 @@ pub struct MachineType {
     /// Whether the machine sets `StateMachine::REPLAY`.
     pub(crate) keeps_outputs: bool,
     pub(crate) stops_on_disagreement: bool,
+    /// `StateMachine::HAS_WALL_CLOCK`.
+    #[doc(hidden)]
+    pub has_wall_clock: bool,
+    /// `StateMachine::HAS_SAFEGUARDS`.
+    #[doc(hidden)]
+    pub has_safeguards: bool,
     id: TypeId,
     name: fn() -> String,
+    migration_checksums: fn() -> Vec<u64>,
+    describe_command: fn(&[u8]) -> String,
     command_shape: fn() -> Shape,
     state_shape: fn() -> Shape,
     decode_command: fn(&Bytes) -> io::Result<AnyCommand>,
@@ -41,8 +50,12 @@ impl MachineType {
                 session_limits: if M::SESSIONS.is_enabled() { Some(M::SESSIONS.1) } else { None },
                 keeps_outputs: M::REPLAY.is_some(),
                 stops_on_disagreement: M::STOPS_ON_DISAGREEMENT,
+                has_wall_clock: M::HAS_WALL_CLOCK,
+                has_safeguards: M::HAS_SAFEGUARDS,
                 id: TypeId::of::<M>(),
                 name: M::name,
+                migration_checksums: M::migration_checksums,
+                describe_command: M::Command::describe,
                 command_shape: M::Command::shape,
                 state_shape: M::state_shape,
                 decode_command: decode_command::<M>,
@@ -67,6 +80,15 @@ impl MachineType {
         let mut paths = self.command_shape().opaque_paths("Command");
         paths.extend(self.state_shape().opaque_paths("Self"));
         paths
+    }
+
+    /// Returns an encoded command, without its header, as text for an operator.
+    pub fn describe_command(&self, bytes: &[u8]) -> String {
+        (self.describe_command)(bytes)
+    }
+
+    pub(crate) fn migration_checksums(&self) -> Vec<u64> {
+        (self.migration_checksums)()
     }
 
     pub(crate) fn has_sessions(&self) -> bool {

@@ -41,6 +41,7 @@ pub trait AnyTransaction {
     ) -> io::Result<Option<AnyOutput>>;
     fn on_upgrade(&mut self, context: &mut EntryContext<'_>) -> io::Result<()>;
     fn state_hash(&self) -> io::Result<Option<u64>>;
+    fn is_full(&self) -> bool;
 }
 
 pub(super) struct TypedTransaction<'a, M>(pub(super) &'a mut dyn Transaction<M>);
@@ -65,5 +66,9 @@ impl<M: StateMachine> AnyTransaction for TypedTransaction<'_, M> {
 
     fn state_hash(&self) -> io::Result<Option<u64>> {
         self.0.state_hash()
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.is_full()
     }
 }

@@ -10,6 +10,7 @@ use crate::machine::context::Context;
 use crate::machine::receipt::Receipt;
 use crate::machine::sessions::Sessions;
 use crate::machine::snapshot::{SnapshotReader, SnapshotWriter, View};
+use crate::machine::wall_time::WallTime;
 
 /// A state machine whose state is in a transactional database on each member's disk. The crates
 /// `tenure-sqlite` and `tenure-redb` implement this trait; implement it yourself only for another
@@ -47,7 +48,8 @@ pub trait Database: Send + Sized + 'static {
     ///
     /// # Errors
     ///
-    /// After any error, including one from the batch, the transaction must be rolled back.
+    /// After any error, including one from the batch, the transaction must be rolled back. The
+    /// database must then accept further calls, because that is how a leader tries a migration.
     fn write(&mut self, batch: Batch<'_, Self>) -> io::Result<()>;
 
     /// Makes all committed transactions, and the last [`load`](Self::load), durable. The member
@@ -94,6 +96,22 @@ pub trait Database: Send + Sized + 'static {
         None
     }
 
+    /// See [`StateMachine::next_wall_timer`], and keep the value like that of
+    /// [`next_timer`](Self::next_timer).
+    fn next_wall_timer(&self) -> Option<WallTime> {
+        None
+    }
+
+    /// See [`StateMachine::on_wall_timer`].
+    fn on_wall_timer(&self, now: WallTime) -> Option<Self::Command> {
+        None
+    }
+
+    /// See [`StateMachine::migration_checksums`].
+    fn migration_checksums() -> Vec<u64> {
+        Vec::new()
+    }
+
     /// See [`StateMachine::command_level`].
     fn command_level(command: &Self::Command) -> Option<u8> {
         None
@@ -113,7 +131,7 @@ pub trait Transaction<D: StateMachine> {
     /// # Errors
     ///
     /// An error is a failure of this member, such as a full disk, and stops it. To reject a
-    /// command, undo its changes, and return the reason as its output.
+    /// command, undo its changes, and return the reason as its output, or else [`InvalidCommand`].
     fn apply(
         &mut self,
         context: &mut Context<D::Event>,
@@ -127,6 +145,31 @@ pub trait Transaction<D: StateMachine> {
 
     /// Returns the [hash of the data](Database::state_hash), including this transaction's changes.
     fn state_hash(&self) -> io::Result<Option<u64>>;
+
+    /// Whether the batch should end now, and leave its other entries to the next transaction. No
+    /// result may depend on that.
+    fn is_full(&self) -> bool {
+        false
+    }
+}
+
+/// The error with which [`Transaction::apply`] rejects a command that it has no output for. The
+/// command must fail on every member, and its changes must be undone. Its proposer gets
+/// [`Failure::Invalid`](crate::Failure::Invalid).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the command is invalid")]
+pub struct InvalidCommand;
+
+impl InvalidCommand {
+    pub(crate) fn is(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(<dyn std::error::Error + Send + Sync>::is::<InvalidCommand>)
+    }
+}
+
+impl From<InvalidCommand> for io::Error {
+    fn from(error: InvalidCommand) -> io::Error {
+        io::Error::other(error)
+    }
 }
 
 type ApplyBatch<'a, D> = dyn FnOnce(&mut dyn Transaction<D>) -> io::Result<Receipt> + 'a;
@@ -222,6 +265,18 @@ impl<D: Database> StateMachine for D {
 
     fn on_timer(&self, now: ClusterTime) -> Option<D::Command> {
         Database::on_timer(self, now)
+    }
+
+    fn next_wall_timer(&self) -> Option<WallTime> {
+        Database::next_wall_timer(self)
+    }
+
+    fn on_wall_timer(&self, now: WallTime) -> Option<D::Command> {
+        Database::on_wall_timer(self, now)
+    }
+
+    fn migration_checksums() -> Vec<u64> {
+        <D as Database>::migration_checksums()
     }
 
     fn command_level(command: &D::Command) -> Option<u8> {

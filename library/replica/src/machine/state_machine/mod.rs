@@ -9,11 +9,12 @@ use bytes::Bytes;
 use tenure_codec::{Codec, Shape};
 use tenure_raft::{ClusterTime, Term};
 
-pub use self::database::{Batch, Database, DatabaseMethods, Transaction};
+pub use self::database::{Batch, Database, DatabaseMethods, InvalidCommand, Transaction};
 use super::context::{ClusterEvent, Context};
 use super::files::SnapshotFiles;
 use super::sessions::Sessions;
 use super::snapshot::{SnapshotReader, SnapshotWriter};
+use super::wall_time::WallTime;
 
 /// A deterministic state machine. Every member applies the same commands in the same order, so all
 /// have the same state.
@@ -68,9 +69,10 @@ pub trait StateMachine: Send + Sized + 'static {
     /// Applies a committed command.
     ///
     /// The new state and the output must depend only on the old state, the command, and the index,
-    /// term, time and feature level in `context`: not on a clock, random numbers, the iteration
+    /// term, times, seed and levels in `context`: not on a clock, random numbers, the iteration
     /// order of a hash table or the environment. To reject a command, return an error as its
-    /// output. A panic stops the member; the log is kept, so a corrected program continues from it.
+    /// output. A panic stops the member. The log is kept, so a corrected program continues from it,
+    /// or the operator has the entry skipped.
     fn apply(
         &mut self,
         context: &mut Context<Self::Event>,
@@ -115,9 +117,20 @@ pub trait StateMachine: Send + Sized + 'static {
     ///
     /// # Errors
     ///
-    /// An error stops the member. The log is kept, so the next start repeats the migration.
+    /// The leader first tries the migration on its own state, and undoes it. After an error or a
+    /// panic in that trial, the cluster stays at its level, and the leader tries again later. Any
+    /// other error stops the member, also in a new cluster, which has no level to stay at.
     fn on_upgrade(&mut self, context: &mut Context<Self::Event>) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Returns a checksum of the definition of the initial state, followed by one of each migration
+    /// up to [`FEATURE_LEVEL`](Self::FEATURE_LEVEL). By default there are none.
+    ///
+    /// The cluster records the checksums of the levels that it reaches. A release with other
+    /// checksums for those levels does not start, because it would replay the log differently.
+    fn migration_checksums() -> Vec<u64> {
+        Vec::new()
     }
 
     /// Returns an independent copy of the state machine, or `None` if copying is not cheap.
@@ -153,12 +166,36 @@ pub trait StateMachine: Send + Sized + 'static {
         None
     }
 
-    /// Returns a hash of the state, or `None` to disable the consistency check.
+    /// Returns the [wall-clock time](Context::wall_time) at which the leader should call
+    /// [`on_wall_timer`](Self::on_wall_timer), or `None` if no such timer is set.
     ///
-    /// The members compare their hashes every 1,024 entries by default, and a member whose hash
-    /// differs from a quorum's stops. The method runs on the thread that applies commands, so a
-    /// large state should maintain its hash incrementally.
+    /// Unlike the timer in cluster time, this one keeps running during an outage. It does not fire
+    /// at library level 1.
+    fn next_wall_timer(&self) -> Option<WallTime> {
+        None
+    }
+
+    /// Like [`on_timer`](Self::on_timer), for the wall-clock timer. `apply` must check against
+    /// [`Context::wall_time`] that the work is still due.
+    fn on_wall_timer(&self, now: WallTime) -> Option<Self::Command> {
+        None
+    }
+
+    /// Returns a hash of the state, or `None` if the machine maintains none.
+    ///
+    /// The members compare their hashes every 1,024 entries, and within 30 seconds of any command.
+    /// A member whose hash differs from a quorum's stops. The method runs on the thread that
+    /// applies commands, so a large state should maintain its hash incrementally.
+    ///
+    /// With `None` and `serde_snapshots!`, the members hash their whole serialized states instead,
+    /// at most every 30 seconds. Any other machine without a hash is not checked.
     fn state_hash(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns a hash that takes as long as a snapshot. `serde_snapshots!` implements it.
+    #[doc(hidden)]
+    fn snapshot_hash(&self) -> Option<u64> {
         None
     }
 
@@ -387,6 +424,16 @@ pub trait StateMachine: Send + Sized + 'static {
     /// [`SESSIONS`](Self::SESSIONS). The entry of each key then carries its `KeyLimits`.
     #[doc(hidden)]
     const REPLAY: Option<ReplayMethod<Self>> = None;
+
+    /// Whether commands carry the leader's [wall-clock time](Context::wall_time), for which the
+    /// leader copies each of them.
+    #[doc(hidden)]
+    const HAS_WALL_CLOCK: bool = true;
+
+    /// Whether the members try migrations first, compare their states by time, and record the entry
+    /// at which the machine fails. The server ships with its only machine, and does without.
+    #[doc(hidden)]
+    const HAS_SAFEGUARDS: bool = true;
 
     /// Whether the members stop at a [`ClusterEvent::Disagreement`]. If not, `advance` handles it.
     #[doc(hidden)]

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! offset  size  field (integers are little endian)
-//!      0     1  version of this header: 1
+//!      0     1  version of this header: 1; plus 128 if the entry is to be skipped
 //!      1     1  feature level needed to execute the command; 0 for a cluster command
 //!      2     2  length of the fields
 //!      4     8  proposal id: the member that received the request,
@@ -21,8 +21,8 @@
 //!
 //! The fields are the command's [`Conditions`]: kind 1 is a term (8 bytes), kind 2 a session and a
 //! sequence number (16 and 8). Library level 2 adds kind 3, a fingerprint (8), kind 4, an owner
-//! (8), and kind 5, a key's retention and space (4 and 8). An unknown kind is not skipped, because
-//! it may be a condition too.
+//! (8), kind 5, a key's retention and space (4 and 8), and kind 6, the leader's wall-clock time
+//! (8). An unknown kind is not skipped, because it may be a condition too.
 
 use std::io;
 use std::num::{NonZeroU32, NonZeroU64};
@@ -32,10 +32,12 @@ use tenure_raft::{Entry, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
 use crate::machine::sessions::Once;
-use crate::machine::{AnyCommand, Command, KeyLimits, MachineType, SessionId, Shape};
+use crate::machine::{AnyCommand, Command, KeyLimits, MachineType, SessionId, Shape, WallTime};
 use crate::membership::cluster_state::ClusterCommand;
 
 const HEADER_VERSION: u8 = 1;
+/// The bit that marks the header of a [skipped](crate::skip) entry.
+const SKIPPED_BIT: u8 = 0x80;
 const ID_OFFSET: usize = 4;
 /// The length of the fixed part of a command's header in the log, which precedes the optional
 /// fields with the command's `Conditions`.
@@ -77,6 +79,10 @@ pub struct Conditions {
     /// The limits for that key, if not those of [`Sessions`](crate::Sessions).
     #[doc(hidden)]
     pub key_limits: Option<KeyLimits>,
+    /// The time at which the leader has appended the command, which is no condition. The proposer
+    /// only leaves room for it.
+    #[doc(hidden)]
+    pub wall_time: Option<WallTime>,
 }
 
 const TERM_FIELD: [u8; 2] = [1, 8];
@@ -84,8 +90,14 @@ const SESSION_FIELD: [u8; 2] = [2, 24];
 const FINGERPRINT_FIELD: [u8; 2] = [3, 8];
 const OWNER_FIELD: [u8; 2] = [4, 8];
 const KEY_LIMITS_FIELD: [u8; 2] = [5, 12];
+const WALL_TIME_FIELD: [u8; 2] = [6, 8];
 
 impl Conditions {
+    /// Leaves room for the leader's wall-clock time, if the machine has a use for it.
+    pub(crate) fn for_machine(self, machine_type: &MachineType) -> Conditions {
+        Conditions { wall_time: machine_type.has_wall_clock.then_some(WallTime(0)), ..self }
+    }
+
     /// Returns the identity of the command, if it is to be applied at most once.
     pub(crate) fn once(self) -> Option<Once> {
         let Conditions { session, fingerprint, owner, key_limits, .. } = self;
@@ -119,7 +131,8 @@ impl Conditions {
             let retention_s = NonZeroU32::new(value.get_u32_le())?;
             Some(KeyLimits { retention_s, max_bytes: value.get_u64_le() })
         });
-        let conditions = Conditions { term, session, fingerprint, owner, key_limits };
+        let wall_time = field(WALL_TIME_FIELD).map(|mut value| WallTime(value.get_u64_le()));
+        let conditions = Conditions { term, session, fingerprint, owner, key_limits, wall_time };
         fields.first().map_or(Ok(conditions), |&kind| Err(CommandError::Field(kind)))
     }
 
@@ -145,6 +158,10 @@ impl Conditions {
             out.extend(KEY_LIMITS_FIELD);
             out.put_u32_le(retention_s.get());
             out.put_u64_le(max_bytes);
+        }
+        if let Some(time) = self.wall_time {
+            out.extend(WALL_TIME_FIELD);
+            out.put_u64_le(time.0);
         }
         out[2] = (out.len() - FIXED_BYTES) as u8;
     }
@@ -245,6 +262,29 @@ pub(crate) fn with_conditions(bytes: &Bytes, conditions: Conditions) -> Bytes {
     out.into()
 }
 
+/// Writes the leader's time into an encoded command, if that has room for it.
+pub(crate) fn with_wall_time(bytes: Bytes, time: WallTime) -> Bytes {
+    if !Conditions::decode(&bytes).is_ok_and(|it| it.wall_time.is_some()) {
+        return bytes;
+    }
+    // The time is the last field.
+    let end = command_offset(&bytes);
+    let mut bytes = BytesMut::from(bytes);
+    bytes[end - size_of::<WallTime>()..end].copy_from_slice(&time.0.to_le_bytes());
+    bytes.freeze()
+}
+
+/// Returns a payload of the same size that no member executes.
+pub(crate) fn marked_as_skipped(bytes: &Bytes) -> Bytes {
+    let mut bytes = bytes.to_vec();
+    bytes[0] |= SKIPPED_BIT;
+    bytes.into()
+}
+
+pub(crate) fn is_skipped(bytes: &Bytes) -> bool {
+    bytes.first() == Some(&(HEADER_VERSION | SKIPPED_BIT))
+}
+
 /// Encodes a change to the cluster's metadata as the payload of a log entry, with its header.
 pub(crate) fn encode_for_cluster(id: ProposalId, command: ClusterCommand) -> Bytes {
     let mut out = header(id, 0);
@@ -333,8 +373,10 @@ pub fn command_bytes(bytes: &Bytes) -> Option<Bytes> {
 /// Decodes the change to the cluster's metadata in the payload of an entry. Returns `None` for a
 /// state machine command or a malformed payload.
 pub(crate) fn decode_cluster_command(bytes: &Bytes) -> Option<ClusterCommand> {
-    let body = bytes.get(FIXED_BYTES..)?;
-    if bytes[1] == 0 { ClusterCommand::decode(body) } else { None }
+    if bytes.len() < FIXED_BYTES || bytes[1] > 0 || is_skipped(bytes) {
+        return None;
+    }
+    ClusterCommand::decode(bytes.get(command_offset(bytes)..)?)
 }
 
 fn command_offset(bytes: &Bytes) -> usize {

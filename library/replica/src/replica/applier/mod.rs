@@ -7,24 +7,29 @@
 
 mod catch_up;
 mod pause;
+mod refusals;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use tenure_raft::{Entry, EntryId, Index, Node, Payload, Restored, Time};
+use tenure_raft::{ClusterTime, Entry, EntryId, Index, Node, Payload, Restored, Time};
 
 use self::catch_up::CatchUp;
 use self::pause::Pause;
 pub(super) use self::pause::Remedy;
+use self::refusals::Refusals;
 use super::shared::Shared;
-use crate::Options;
 use crate::apply::{
-    self, ApplyError, ApplyJob, Committed, Decoded, NotUnderstood, Outcome, removed_between,
+    self, ApplyError, ApplyJob, Committed, Decoded, NotUnderstood, Outcome, Oversight,
+    removed_between,
 };
 use crate::job::Job;
 use crate::machine::Effects;
-use crate::membership::cluster_state::ClusterCommand;
+use crate::membership::cluster_state::{ClusterCommand, ClusterState};
 use crate::proposal::command::{self, Body, ProposalId};
-use crate::state::Slot;
+use crate::skip::{EntryName, Witness};
+use crate::state::{Slot, State};
+use crate::{LibraryLevel, Options};
 
 /// The committed entries that are not applied yet, and the progress of applying them.
 #[derive(Clone, Debug)]
@@ -35,6 +40,10 @@ pub(super) struct Applier {
     slow_at: Option<Time>,
     /// Whether the apply worker is running a job.
     is_running: bool,
+    /// Whether that job is the trial of a migration, and has no committed entries.
+    is_trial: bool,
+    /// The cluster time of the last entry that was queued.
+    queued_time: ClusterTime,
     /// The time at which the apply worker got its last job.
     job_began_at: Time,
     /// The last argument of
@@ -43,6 +52,8 @@ pub(super) struct Applier {
     forgotten_through: u128,
     pause: Pause,
     catch_up: CatchUp,
+    oversight: Oversight,
+    pub(super) refusals: Refusals,
 }
 
 /// The first queued entry, which can be applied in the event loop.
@@ -54,16 +65,29 @@ pub(super) struct FastEntry {
 impl Applier {
     /// Creates the applier for a member that starts with the recovered data `restored`. `is_new`
     /// means that the member has neither voted nor followed a leader.
-    pub(super) fn new(restored: &Restored, is_new: bool) -> Applier {
+    pub(super) fn new(
+        restored: &Restored,
+        is_new: bool,
+        state: &State,
+        options: &Options,
+    ) -> Applier {
         Applier {
             entries: VecDeque::new(),
             slow_at: None,
             is_running: false,
+            is_trial: false,
+            queued_time: ClusterTime(0),
             job_began_at: Time(0),
             forgotten_through: 0,
             pause: Pause::default(),
             catch_up: CatchUp::new(restored, is_new),
+            oversight: Oversight { compare_entries: options.compare_entries, witness: None },
+            refusals: Refusals::new(&options.refused, state),
         }
+    }
+
+    pub(super) fn set_witness(&mut self, witness: Arc<dyn Witness>) {
+        self.oversight.witness = Some(witness);
     }
 
     /// Panics unless the queue continues the applied log, and Raft agrees on whether apply is
@@ -83,7 +107,7 @@ impl Applier {
         let last = last.entry.id;
         assert_eq!(
             first.index == log.last_applied().next(),
-            !self.is_running,
+            !self.is_running || self.is_trial,
             "the next entry is either queued or with the worker"
         );
         assert_eq!(
@@ -100,11 +124,21 @@ impl Applier {
     /// proposal.
     pub(super) fn enqueue(
         &mut self,
-        node: &Node,
+        shared: &Shared,
+        cluster: &ClusterState,
         entries: Vec<Entry>,
         awaits: impl Fn(ProposalId) -> bool,
     ) {
-        for entry in entries {
+        let node = &shared.node;
+        if entries.first().is_some_and(|it| it.id.index == node.log().last_applied().next()) {
+            self.queued_time = node.log().applied_time();
+        }
+        let interval_us = compare_interval_us(shared, cluster);
+        for mut entry in entries {
+            let previous_time = std::mem::replace(&mut self.queued_time, entry.time);
+            let begins_interval =
+                interval_us.is_some_and(|us| previous_time.0 / us < entry.time.0 / us);
+            let is_refused = self.refusals.review(&mut entry);
             let (removed, is_awaited) = match &entry.payload {
                 Payload::Configuration(configuration) => {
                     let before = node.log().configuration_at(entry.id.index.previous());
@@ -116,7 +150,14 @@ impl Applier {
                 Payload::Empty => (Vec::new(), false),
             };
             let is_replay = self.is_recovered(entry.id.index);
-            self.entries.push_back(Committed { entry, removed, is_awaited, is_replay });
+            self.entries.push_back(Committed {
+                entry,
+                removed,
+                is_awaited,
+                is_replay,
+                begins_interval,
+                is_refused,
+            });
         }
     }
 
@@ -140,9 +181,17 @@ impl Applier {
         self.slow_at.is_none() && !self.is_running
     }
 
+    /// Whether the first queued entry is one that this member refuses. If so, reports that.
+    pub(super) fn report_refusal(&mut self, shared: &mut Shared) -> bool {
+        let refused = self.entries.front().filter(|it| it.is_refused);
+        let Some(name) = refused.and_then(|it| EntryName::of(&it.entry)) else { return false };
+        self.refusals.on_reached(shared, name);
+        true
+    }
+
     /// Decodes the first queued entry, which stays in the queue. Returns `None` if there is no
-    /// entry, a worker has the state, or the entry is too slow for the event loop and now waits for
-    /// the apply worker.
+    /// entry, a worker has the state, or the entry is refused, or is too slow for the event loop
+    /// and now waits for the apply worker.
     pub(super) fn next_fast_entry(
         &mut self,
         shared: &Shared,
@@ -151,6 +200,9 @@ impl Applier {
         let (Some(machine), Some(committed)) = (slot.machine(), self.entries.front()) else {
             return Ok(None);
         };
+        if committed.is_refused {
+            return Ok(None);
+        }
         let decoded =
             apply::decode(shared.machine_type, &committed.entry, shared.options.feature_level)?;
         let is_slow = match &decoded {
@@ -161,6 +213,11 @@ impl Applier {
             }
             Some((_, Body::Cluster(_))) | None => false,
         };
+        // Without a hash of its own, the whole state is hashed.
+        let is_slow = is_slow
+            || committed.begins_interval
+                && !shared.machine_type.has_database
+                && machine.state_hash().is_none();
         if is_slow || apply::needs_transaction(shared.machine_type, decoded.as_ref()) {
             self.slow_at = Some(shared.now);
             return Ok(None);
@@ -180,8 +237,7 @@ impl Applier {
         let committed = self.entries.front().expect("it is the first");
         assert_eq!(committed.entry.id.index, entry.index, "the decoded entry is the first");
         let state = slot.state_mut().expect("it has the machine");
-        let outcome =
-            state.apply(committed, entry.decoded, shared.options.compare_entries, effects)?;
+        let outcome = state.apply(committed, entry.decoded, &self.oversight, effects)?;
         self.entries.pop_front();
         pass_on(shared, effects);
         Ok(outcome)
@@ -199,30 +255,37 @@ impl Applier {
         self.is_running
     }
 
+    /// Whether the apply worker is trying a migration.
+    pub(super) fn is_trial(&self) -> bool {
+        self.is_trial
+    }
+
     pub(super) fn job_began_at(&self) -> Time {
         self.job_began_at
     }
 
     /// Hands all queued entries to the apply worker, unless another worker has the state. The
     /// worker stops early once the state machine's `unsaved_bytes` reach `max_unsaved_bytes`.
+    /// With a `trial`, it tries that entry instead.
     pub(super) fn begin_job(
         &mut self,
         shared: &mut Shared,
         slot: &mut Slot,
         max_unsaved_bytes: u64,
+        trial: Option<Entry>,
     ) {
         assert!(!self.is_running, "the worker applies one batch at a time");
         let Some(state) = slot.lend(shared.now) else { return };
         let entries = std::mem::take(&mut self.entries);
         (self.slow_at, self.is_running) = (None, true);
         self.job_began_at = shared.now;
-        let level = shared.options.feature_level;
-        let compare_entries = shared.options.compare_entries;
+        self.is_trial = trial.is_some();
         shared.push(Job::Apply(ApplyJob {
             state,
             entries,
-            level,
-            compare_entries,
+            level: shared.options.feature_level,
+            oversight: self.oversight.clone(),
+            trial,
             max_unsaved_bytes,
         }));
     }
@@ -238,6 +301,7 @@ impl Applier {
     ) {
         assert!(self.is_running, "the worker applies what it was given");
         self.is_running = false;
+        self.is_trial = false;
         self.forget_changes(slot, self.forgotten_through);
         pass_on(shared, &mut effects);
         remaining.append(&mut self.entries);
@@ -290,6 +354,14 @@ impl Applier {
     pub(super) fn on_read(&mut self) {
         self.catch_up.on_read();
     }
+}
+
+/// The interval of cluster time at which the members compare their states, if they do.
+pub(super) fn compare_interval_us(shared: &Shared, cluster: &ClusterState) -> Option<u64> {
+    let interval_us = shared.options.compare_interval_us;
+    let is_enabled =
+        shared.machine_type.has_safeguards && cluster.library_level >= LibraryLevel::SECOND;
+    (is_enabled && interval_us > 0).then_some(interval_us)
 }
 
 /// Turns the side effects of applied entries into jobs: values to drop in the background, and

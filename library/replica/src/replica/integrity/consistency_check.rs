@@ -6,12 +6,16 @@
 //! a quorum agrees on a hash, the leader appends an entry that names any member with another hash,
 //! and that member stops. Lost reports do no harm: a state that has diverged still differs at the
 //! next comparison.
+//!
+//! The states are also compared at the first entry of each interval of cluster time. In a quiet
+//! cluster the leader appends such entries, until all voters have agreed after the last command.
 
 use std::collections::BTreeMap;
 
 use tenure_raft::quorum::quorum_value;
-use tenure_raft::{Configuration, NodeId, Quorum, RoleKind};
+use tenure_raft::{Configuration, NodeId, Quorum, RoleKind, Time};
 
+use crate::apply::Outcome;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState, Inheritance};
 use crate::message::PeerMessage;
 use crate::replica::shared::Shared;
@@ -27,6 +31,10 @@ pub(super) struct ConsistencyCheck {
     /// Each peer's hashes for indexes that this member has not applied yet. With early
     /// commit, a follower usually applies an entry before the leader does.
     ahead: BTreeMap<NodeId, BTreeMap<u64, u64>>,
+    /// The index of the last applied command.
+    changed_at: u64,
+    /// The last index at which all voters have agreed, or there was nothing to compare.
+    agreed_at: Option<u64>,
 }
 
 /// The result of comparing the members' state hashes at one index.
@@ -90,6 +98,29 @@ impl ConsistencyCheck {
         if is_complete { Verdict::Disagreement } else { Verdict::Nothing }
     }
 
+    /// Records an applied entry.
+    pub(super) fn on_applied(&mut self, outcome: &Outcome) {
+        if outcome.proposal.is_some() {
+            self.changed_at = outcome.id.index.0;
+        }
+        if outcome.begins_interval && outcome.state_hash.is_none() {
+            self.agreed_at = Some(outcome.id.index.0);
+        }
+    }
+
+    /// Records that a peer has started again, possibly with another state.
+    pub(super) fn on_restarted(&mut self) {
+        self.agreed_at = None;
+    }
+
+    /// The time at which this leader must append an entry, so that the states are compared.
+    pub(super) fn next_entry_at(&self, shared: &Shared, interval_us: Option<u64>) -> Time {
+        let is_needed = self.agreed_at < Some(self.changed_at) && shared.node.is_clock_running();
+        let Some(interval_us) = interval_us.filter(|_| is_needed) else { return Time::NEVER };
+        let next_us = (shared.node.log().last_time().0 / interval_us + 1) * interval_us;
+        shared.now.after(next_us.saturating_sub(shared.cluster_time().0))
+    }
+
     /// Records this member's state hash after the entry at `index`, and reports it to the leader.
     pub(super) fn note_state(
         &mut self,
@@ -123,7 +154,7 @@ impl ConsistencyCheck {
 
     /// As the leader, compares the members' state hashes at `index`. Proposes an entry that records
     /// the result if they differ, or if they confirm the state chosen in a migration from etcd.
-    fn compare(&self, shared: &mut Shared, cluster: &ClusterState, index: u64) {
+    fn compare(&mut self, shared: &mut Shared, cluster: &ClusterState, index: u64) {
         if shared.node.role() != RoleKind::Leader {
             return;
         }
@@ -135,7 +166,8 @@ impl ConsistencyCheck {
             Verdict::Unanimous if is_unconfirmed => {
                 shared.propose_for_cluster(ClusterCommand::Confirm);
             }
-            Verdict::Nothing | Verdict::Unanimous => {}
+            Verdict::Unanimous => self.agreed_at = self.agreed_at.max(Some(index)),
+            Verdict::Nothing => {}
             Verdict::Diverged(members) if !is_unconfirmed => {
                 for id in members {
                     if !cluster.has_diverged(id) {

@@ -11,13 +11,14 @@ mod log_check;
 mod repair;
 
 use bytes::Bytes;
-use tenure_raft::{Envelope, Index, Node, NodeId, Term, Time};
+use tenure_raft::{Envelope, Node, NodeId, Term, Time};
 
 use self::consistency_check::ConsistencyCheck;
 use self::log_check::LogCheck;
 use self::repair::Repairs;
 use super::shared::Shared;
 use crate::Options;
+use crate::apply::Outcome;
 use crate::checkpoint::job::CheckpointJob;
 use crate::identity::IdentityFault;
 use crate::job::Job;
@@ -133,16 +134,25 @@ impl Integrity {
 
     // ---- Comparing states -----------------------------------------------------------------------
 
-    /// Records this member's state hash after the entry at `index`, and reports it to the leader
-    /// for comparison with the other members' hashes.
-    pub(super) fn note_state_hash(
+    /// Records an applied entry. If the members compare their states after it, reports this
+    /// member's hash to the leader, unless the entry was recovered at the start.
+    pub(super) fn on_applied(
         &mut self,
         shared: &mut Shared,
         cluster: &ClusterState,
-        index: Index,
-        hash: u64,
+        outcome: &Outcome,
+        is_recovered: bool,
     ) {
-        self.consistency_check.note_state(shared, cluster, index.0, hash);
+        self.consistency_check.on_applied(outcome);
+        if let Some(hash) = outcome.state_hash.filter(|_| !is_recovered) {
+            self.consistency_check.note_state(shared, cluster, outcome.id.index.0, hash);
+        }
+    }
+
+    /// The time at which this leader must append an entry, so that the states are compared once in
+    /// `interval_us`. Any other entry will do, so the time need not be met exactly.
+    pub(super) fn next_comparison(&self, shared: &Shared, interval_us: Option<u64>) -> Time {
+        self.consistency_check.next_entry_at(shared, interval_us)
     }
 
     pub(super) fn on_state_hash(
@@ -194,5 +204,6 @@ impl Integrity {
 
     pub(super) fn on_peer_restarted(&mut self, peer: NodeId) {
         self.log_check.on_restarted(peer);
+        self.consistency_check.on_restarted();
     }
 }

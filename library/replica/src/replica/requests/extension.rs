@@ -126,7 +126,7 @@ impl Extensions {
                 Ok((id, Body::Machine(it))) => id.attempt == 0 && it.erased().is_valid(),
                 Ok((_, Body::Cluster(_))) | Err(_) => false,
             };
-            is_valid.then(|| shared.node.propose(shared.now, command).ok())??;
+            is_valid.then(|| shared.propose(command).ok())??;
             // The `BecameLeader` event may not have been polled yet.
             self.on_elected(shared.node.current_term());
         }

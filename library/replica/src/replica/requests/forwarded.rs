@@ -120,7 +120,7 @@ impl ForwardedWrites {
         }
         // An attempt is valid for one term only. If that term is over, the attempt is rejected even
         // if this member leads a later term.
-        let proposed = if leads { Some(shared.node.propose(shared.now, command)) } else { None };
+        let proposed = if leads { Some(shared.propose(command)) } else { None };
         let why = match proposed {
             Some(Ok(_)) => {
                 self.dedup.take(member, attempt);

@@ -9,10 +9,11 @@
 //! A renewal may wait behind other entries, on its way to the leader or to a quorum. So timers fire
 //! late by the longest recent wait of that kind, the *grace period*.
 
-use tenure_raft::{ClusterTime, EntryId, Node, RoleKind, Term, Time};
+use tenure_raft::{ClusterTime, EntryId, RoleKind, Term, Time};
 
 use super::grace::GracePeriod;
-use crate::machine::Command;
+use crate::LibraryLevel;
+use crate::machine::{Command, WallTime};
 use crate::membership::cluster_state::ClusterState;
 use crate::proposal::command::{self, Conditions};
 use crate::replica::proposal_rules::ProposalRules;
@@ -47,6 +48,8 @@ pub(super) struct Timers {
 enum Due {
     /// The state machine's command for its expired timer.
     Timer,
+    /// The same for its wall-clock timer.
+    WallTimer,
     /// An empty entry that records the current cluster time.
     Clock,
 }
@@ -67,11 +70,13 @@ impl Timers {
             return false;
         }
         let now = shared.cluster_time();
-        let is_proposed = match self.timer_due(&shared.node, slot) {
-            Some((at_us, Due::Timer)) if at_us <= now.0 => {
+        let is_proposed = match self.timer_due(shared, slot) {
+            Some((at_us, due @ (Due::Timer | Due::WallTimer))) if at_us <= now.0 => {
                 self.delay_us = Some(now.0 - at_us);
-                let due = ClusterTime(now.0 - self.grace.length_us());
-                let command = slot.machine().and_then(|machine| machine.on_timer(due));
+                let command = slot.machine().and_then(|machine| match due {
+                    Due::WallTimer => machine.on_wall_timer(wall_time(shared, slot.cluster())),
+                    _ => machine.on_timer(ClusterTime(now.0 - self.grace.length_us())),
+                });
                 let proposed = command.and_then(|command| {
                     propose_own(shared, slot.cluster(), rules, command.erased())
                 });
@@ -94,26 +99,37 @@ impl Timers {
 
     /// The next time at which [`Self::run_timers`] has an entry to propose.
     pub(super) fn next_deadline(&self, shared: &Shared, slot: &Slot) -> Time {
-        let Some((at_us, _)) = self.timer_due(&shared.node, slot) else { return Time::NEVER };
+        let Some((at_us, _)) = self.timer_due(shared, slot) else { return Time::NEVER };
         shared.now.after(at_us.saturating_sub(shared.cluster_time().0)).max(self.not_before)
     }
 
     /// Returns when the next entry for the state machine's timer is due, in microseconds of cluster
     /// time, and the kind of that entry. Returns `None` if the cluster time does not advance at
     /// this member, or no timer is set.
-    fn timer_due(&self, node: &Node, slot: &Slot) -> Option<(u64, Due)> {
+    fn timer_due(&self, shared: &Shared, slot: &Slot) -> Option<(u64, Due)> {
+        let node = &shared.node;
         if !node.is_clock_running() {
             return None;
         }
-        let timer_us = slot.machine()?.next_timer()?.0.saturating_add(self.grace.length_us());
-        let clock_us = node.log().last_time().0 + CLOCK_INTERVAL_US;
+        let machine = slot.machine()?;
         let EntryId { term, index } = self.proposed;
         let is_pending = term == node.current_term() && index > node.log().last_applied();
-        if is_pending || clock_us < timer_us {
-            Some((clock_us, Due::Clock))
-        } else {
-            Some((timer_us, Due::Timer))
-        }
+        let in_cluster_time = machine.next_timer().map(|timer| {
+            let timer_us = timer.0.saturating_add(self.grace.length_us());
+            let clock_us = node.log().last_time().0 + CLOCK_INTERVAL_US;
+            if is_pending || clock_us < timer_us {
+                (clock_us, Due::Clock)
+            } else {
+                (timer_us, Due::Timer)
+            }
+        });
+        let has_wall_time = slot.cluster().library_level >= LibraryLevel::SECOND;
+        let wall_timer = machine.next_wall_timer().filter(|_| has_wall_time && !is_pending);
+        let in_wall_time = wall_timer.map(|timer| {
+            let wait_us = timer.0.saturating_sub(wall_time(shared, slot.cluster()).0);
+            (shared.cluster_time().0.saturating_add(wait_us), Due::WallTimer)
+        });
+        [in_cluster_time, in_wall_time].into_iter().flatten().min_by_key(|(at_us, _)| *at_us)
     }
 
     /// As the leader, proposes the state machine's `leader_command`. Returns whether an entry was
@@ -143,6 +159,11 @@ impl Timers {
     }
 }
 
+/// Returns the wall-clock time that a command would see if it were appended now.
+fn wall_time(shared: &Shared, cluster: &ClusterState) -> WallTime {
+    shared.wall_time().max(cluster.wall_time)
+}
+
 /// As the leader, proposes a state machine command that no client waits for. Returns the id of its
 /// entry, or `None` if it was not appended.
 fn propose_own(
@@ -158,8 +179,8 @@ fn propose_own(
         shared.machine_type,
         shared.own_proposal(),
         command,
-        Conditions::default(),
+        Conditions::default().for_machine(shared.machine_type),
     )?;
     let command = rules.fit_to_level(shared, cluster, command).ok()?;
-    shared.node.propose(shared.now, command).ok()
+    shared.propose(command).ok()
 }

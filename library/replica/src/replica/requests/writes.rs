@@ -108,7 +108,8 @@ impl Writes {
             return Err(Failure::TooManyRequests);
         }
         let EncodedWrite { payload, level, is_urgent, .. } = write;
-        let fits_any_level = !rules.has_schema && level.0 == 1;
+        let fits_any_level =
+            !rules.has_schema && !shared.machine_type.has_wall_clock && level.0 == 1;
         let command = payload.map_err(|reason| {
             self.explain(&shared.options, request, Failure::Undecodable, reason)
         })?;
@@ -224,7 +225,7 @@ impl Writes {
     }
 
     fn append(&mut self, shared: &mut Shared, attempt: &Attempt) {
-        match shared.node.propose(shared.now, attempt.command.clone()) {
+        match shared.propose(attempt.command.clone()) {
             Ok(_) => {}
             // The write did not enter the log, so it is certainly not executed, and can be retried.
             Err(ProposeError::NotLeader { .. } | ProposeError::TransferInProgress { .. }) => {

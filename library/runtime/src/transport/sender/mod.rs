@@ -179,7 +179,8 @@ impl Sender {
         offers: &mut mpsc::Receiver<Offer>,
     ) -> Option<io::Error> {
         let (reader, writer) = split(stream);
-        let output = Arc::new(SharedOutput::new(Output::new(writer, self.link.clone())));
+        let output = Output::new(writer, self.link.clone(), connection.version);
+        let output = Arc::new(SharedOutput::new(output));
         self.messages.attach(&output);
         let sending = async {
             let mut messages = Vec::new();

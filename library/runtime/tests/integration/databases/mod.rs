@@ -177,16 +177,18 @@ async fn a_database_that_has_lost_rows_is_refused_at_a_start_and_in_a_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_upgrade_stops_the_member_and_is_repeated_at_its_start() {
+async fn a_failed_upgrade_is_undone_and_repeated() {
     let cluster = Cluster::new(1, 1);
     let database = Sum::with(existing_data());
     import(&cluster.options(0).max_feature_level(1), database.clone()).await.unwrap();
     database.storage().failing_call = "on_upgrade";
-    let error = in_time(start(&cluster, 0, &database).await.stopped()).await.unwrap_err();
-    assert!(error.to_string().contains("upgrade to feature level 2 failed: no disk"), "{error}");
-    assert_eq!(database.sum(), 500);
+    let member = start(&cluster, 0, &database).await;
+    let why = eventually(async || member.status().await.unwrap().upgrade_failure).await;
+    assert!(why.contains("migration to feature level 2 failed: no disk"), "{why}");
+    assert_eq!(propose(&member, 1).await, 501);
     database.storage().failing_call = "";
-    assert_eq!(propose(&start(&cluster, 0, &database).await, 0).await, 50_000);
+    eventually(async || (member.feature_level() == 2).then_some(())).await;
+    assert_eq!(propose(&member, 0).await, 50_100);
 }
 
 #[test]

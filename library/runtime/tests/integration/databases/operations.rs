@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use tenure_runtime::causes::DatabaseError;
 use tenure_runtime::testing::Cluster;
-use tenure_runtime::{Failure, Member, Options, SessionError, StartError, adopt, import};
+use tenure_runtime::{
+    Failure, IdempotencyKey, Member, Options, SessionError, StartError, adopt, import,
+};
 use tokio::time::{sleep, timeout};
 
 use super::machine::Sum;
@@ -94,6 +96,7 @@ async fn an_adopted_database_continues_its_indexes_and_time_and_expires_its_sess
     old.shutdown().await.unwrap();
 
     let cluster = Cluster::new(2, 1);
+    cluster.machine(0).set_clock_ahead(3_700 * SECOND);
     let adopt = async |database| adopt(&cluster.options(0), database).await;
     assert_eq!(refusal(existing_data(), adopt).await, DatabaseError::NotAdoptable);
     adopt(database.clone()).await.unwrap();
@@ -106,6 +109,13 @@ async fn an_adopted_database_continues_its_indexes_and_time_and_expires_its_sess
     assert!(member.leadership().borrow().term > old_term);
     assert_eq!(member.propose_once(session, 1, 1_000).await, Err(SessionError::Expired));
     assert_eq!(member.propose_once(member.open_session().await.unwrap(), 1, 1).await, Ok(1_001));
+
+    // A client may still retry a command whose key only the lost cluster has known.
+    let with_key = async || member.propose_idempotent(IdempotencyKey::new("key"), 1).await;
+    let Err(SessionError::Failed(error)) = with_key().await else { panic!("the key is accepted") };
+    assert_eq!(error.failure(), Failure::KeysLost);
+    sleep(601 * SECOND).await;
+    assert_eq!(with_key().await, Ok(1_002));
 }
 
 fn wipe(options: &Options) {
