@@ -26,7 +26,7 @@ impl StateMachine for Counter {
     type Event = ();
 
     fn apply(&mut self, _: &mut Context, amount: &u64) {
-        self.0 += amount;
+        self.0 = self.0.checked_add(*amount).expect("the counter overflows");
     }
 
     tenure_runtime::serde_snapshots!();
@@ -489,4 +489,30 @@ async fn objects_that_a_restore_would_not_read_are_refused_by_the_settings_name(
     assert!(
         backup.upload(member, settings).await.unwrap_err().to_string().contains("object_bytes")
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_skips_the_entry_that_the_cluster_has_skipped() {
+    let cluster = Cluster::new(1, 1);
+    let backup = ContinuousBackup::new(Arc::new(Memory::default()), Encryption::none());
+    let member = start(&cluster, 0, &backup).await;
+    sleep(SETTLED).await;
+    count_to_fifty(&member).await;
+    member.propose(u64::MAX).await.unwrap_err();
+    let error = member.stopped().await.unwrap_err().to_string();
+    let entry = error.split("TENURE_SKIP_ENTRY=").nth(1).unwrap().split(' ').next().unwrap();
+
+    let options = cluster.options(0).max_backup_lag_bytes(1 << 30).skip_entry(entry.to_owned());
+    let member = Member::start(options, Counter::default()).await.unwrap();
+    let (uploader, uploading) = (backup.clone(), member.clone());
+    tokio::spawn(async move { uploader.upload(uploading, Settings::default()).await });
+    sleep(SETTLED).await;
+    count_to_fifty(&member).await;
+    assert_eq!(backup.catalog().await.unwrap().ranges().count(), 1);
+
+    let restored = Cluster::new(2, 1);
+    backup.restore(&restored.options(0), Counter::default(), None, Target::Latest).await.unwrap();
+    let member = restored.start(0, Counter::default()).await.unwrap();
+    sleep(SETTLED).await;
+    assert_eq!(member.read(|counter| counter.0).await.unwrap(), 100);
 }

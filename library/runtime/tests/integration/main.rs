@@ -15,6 +15,7 @@ mod opaque_types;
 mod placement;
 mod proposals;
 mod relays;
+mod safeguards;
 mod serde_types;
 mod sessions;
 mod shared_links;

@@ -1,0 +1,9 @@
+//! Tests that no command, migration or clock makes the members of a cluster diverge or stop for
+//! good.
+
+mod clocks;
+mod divergence;
+mod feeds;
+mod migrations;
+mod skips;
+mod stale_reads;
