@@ -3,6 +3,7 @@
 use redb::ReadTransaction;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_adapter::Deadline;
 use tenure_runtime::{ClusterTime, Codec, Context, Sessions};
 
 use crate::tables::{AnyTable, Tables};
@@ -33,16 +34,18 @@ pub trait Application: 'static {
     ///
     /// # Errors
     ///
-    /// A rejection undoes the command's changes and events, and is returned to the proposer. An
-    /// error of redb stops the member.
+    /// A rejection undoes the command's changes and events, and is returned to the proposer. So
+    /// does an error of redb that follows from the command, such as opening a table twice: the
+    /// proposer gets [`Failure::Invalid`](tenure_runtime::Failure::Invalid). Any other error, such
+    /// as a full disk, stops the member.
     fn apply(
         tables: &Tables<'_>,
         context: &mut Context<Self::Event>,
         command: &Self::Command,
     ) -> Result<Self::Output, Error<Self::Rejection>>;
 
-    /// Migrates the data to [`Context::feature_level`], once for each level from 2 on. An error
-    /// stops the member, and undoes the migration.
+    /// Migrates the data to [`Context::feature_level`], once for each level from 2 on. After
+    /// an error, the migration is undone, and the cluster stays at its level.
     fn on_upgrade(
         tables: &Tables<'_>,
         context: &mut Context<Self::Event>,
@@ -50,11 +53,24 @@ pub trait Application: 'static {
         Ok(())
     }
 
-    /// Returns the cluster time of the next timer, and the command that the leader proposes then.
-    /// The method runs after each transaction, so it should use an index.
+    /// Returns the earliest timers, each with the command that the leader proposes at its deadline:
+    /// the first `limit` in cluster time, and the first `limit` in wall-clock time. The method runs
+    /// after each transaction, so it should use an index.
     ///
-    /// The command must move or remove the timer. Other commands may be applied first, so `apply`
-    /// must check against [`Context::time`] what is still due.
+    /// A command must name its timer, and move or remove it. Other commands may be applied first,
+    /// so `apply` must check that the timer is still due. If the command is rejected, later timers
+    /// go first, and it is retried after a second, and then up to a minute. Each such timer raises
+    /// `limit`, so remove a timer that cannot succeed.
+    fn timers(
+        transaction: &ReadTransaction,
+        limit: usize,
+    ) -> Result<Vec<(Deadline, Self::Command)>, redb::Error> {
+        let next = Self::next_timer(transaction)?;
+        Ok(Vec::from_iter(next.map(|(time, command)| (time.into(), command))))
+    }
+
+    /// Returns the earliest timer in cluster time. This is a short form of
+    /// [`timers`](Self::timers), for timers whose commands are never rejected.
     fn next_timer(
         transaction: &ReadTransaction,
     ) -> Result<Option<(ClusterTime, Self::Command)>, redb::Error> {
@@ -69,8 +85,7 @@ pub trait Application: 'static {
     /// Returns the application's name, which is that of its type by default. Members with different
     /// names reject each other, and each other's data.
     fn name() -> String {
-        let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
-        path.rsplit("::").next().unwrap_or(path).to_owned()
+        tenure_adapter::short_name::<Self>()
     }
 }
 
@@ -95,4 +110,18 @@ impl<R> From<redb::TableError> for Error<R> {
     fn from(error: redb::TableError) -> Self {
         Error::Redb(error.into())
     }
+}
+
+/// Whether an error follows from a command and the data, and so occurs on every member. An error
+/// that is not listed may be this member's own.
+pub(crate) fn is_data_error(error: &redb::Error) -> bool {
+    use redb::Error;
+    matches!(
+        error,
+        Error::ValueTooLarge(_)
+            | Error::TableTypeMismatch(_)
+            | Error::TypeDefinitionChanged(_)
+            | Error::TableDoesNotExist(_)
+            | Error::TableAlreadyOpen(..)
+    )
 }

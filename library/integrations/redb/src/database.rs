@@ -5,17 +5,19 @@ use std::path::Path;
 use std::{fmt, io};
 
 use redb::{
-    Durability, ReadTransaction, ReadableDatabase, ReadableTableMetadata, TableDefinition,
-    TableHandle, WriteTransaction,
+    CompactionMode, Durability, ReadTransaction, ReadableDatabase, ReadableTableMetadata,
+    TableDefinition, TableHandle, WriteTransaction,
 };
+use tenure_adapter::{Timers, verify_copy};
 use tenure_runtime::{
-    Batch, ClusterTime, Context, Database, Sessions, SnapshotReader, Transaction, View,
+    Batch, ClusterTime, Context, Database, InvalidCommand, Sessions, SnapshotReader, Transaction,
+    View, WallTime,
 };
 
-use crate::application::{Application, Error};
-use crate::dump;
+use crate::application::{Application, Error, is_data_error};
 use crate::tables::erased::Erased;
 use crate::tables::{AnyTable, Tables, hash_row};
+use crate::{checksums, dump};
 
 const RECEIPTS: TableDefinition<u64, &[u8]> = TableDefinition::new("tenure_receipt");
 
@@ -25,7 +27,7 @@ pub struct Redb<A: Application> {
     database: redb::Database,
     /// The state hash after the last commit.
     hash: u64,
-    timer: Option<(ClusterTime, A::Command)>,
+    timers: Timers<A::Command>,
 }
 
 impl<A: Application> Redb<A> {
@@ -47,7 +49,7 @@ impl<A: Application> Redb<A> {
     }
 
     fn prepare(database: redb::Database) -> Result<Redb<A>, redb::Error> {
-        let mut this = Redb { database, hash: 0, timer: None };
+        let mut this = Redb { database, hash: 0, timers: Timers::default() };
         this.check_tables()?;
         let transaction = this.begin()?;
         for table in all_tables::<A>() {
@@ -63,6 +65,13 @@ impl<A: Application> Redb<A> {
     /// events follow. For other reads, see [`Query`](crate::Query).
     pub fn snapshot(&self) -> Result<ReadTransaction, redb::Error> {
         Ok(self.database.begin_read()?)
+    }
+
+    /// Returns the file's free space to the file system. Call it between [`open`](Self::open) and
+    /// `Member::start`, on one member at a time.
+    pub fn compact(&mut self) -> io::Result<()> {
+        self.sync()?;
+        with_io_error(|| Ok(self.database.compact(CompactionMode::default()).map(drop)?))
     }
 
     /// Refuses rows that no snapshot would copy, and tables that would be hashed twice.
@@ -96,15 +105,19 @@ impl<A: Application> Redb<A> {
     }
 
     fn read_all(&mut self) -> Result<(), redb::Error> {
-        let transaction = self.snapshot()?;
-        self.hash = 0;
-        for table in A::TABLES {
-            table.scan(&transaction, &mut |key, value| {
-                self.hash = self.hash.wrapping_add(hash_row(table.table_name(), key, value));
-                Ok(())
-            })?;
-        }
-        self.timer = A::next_timer(&transaction)?;
+        self.hash = hash_all::<A>(&self.snapshot()?)?;
+        self.read_timers()
+    }
+
+    fn read_timers(&mut self) -> Result<(), redb::Error> {
+        let timers = match A::timers(&self.snapshot()?, self.timers.limit()) {
+            Err(error) if is_data_error(&error) => {
+                tracing::error!(%error, "no timer fires, because `timers` has failed");
+                Vec::new()
+            }
+            timers => timers?,
+        };
+        self.timers.replace(timers);
         Ok(())
     }
 }
@@ -118,7 +131,8 @@ impl<A: Application> Database for Redb<A> {
 
     fn write(&mut self, batch: Batch<'_, Self>) -> io::Result<()> {
         with_io_error(|| {
-            let mut open = Open { transaction: self.begin()?, hash: self.hash };
+            let mut open =
+                Open { transaction: self.begin()?, hash: self.hash, timers: &mut self.timers };
             let receipt = batch.apply(&mut open)?;
             let mut receipts = open.transaction.open_table(RECEIPTS)?;
             receipts.insert(receipt.number, &receipt.bytes[..])?;
@@ -126,8 +140,7 @@ impl<A: Application> Database for Redb<A> {
             drop(receipts);
             open.transaction.commit()?;
             self.hash = open.hash;
-            self.timer = A::next_timer(&self.snapshot()?)?;
-            Ok(())
+            self.read_timers()
         })
     }
 
@@ -160,7 +173,11 @@ impl<A: Application> Database for Redb<A> {
 
     fn view(&self) -> io::Result<View> {
         let transaction = with_io_error(|| self.snapshot())?;
-        Ok(Box::new(move |out| with_io_error(|| dump::dump(&transaction, &all_tables::<A>(), out))))
+        let hash = self.hash;
+        Ok(Box::new(move |out| {
+            verify_copy(with_io_error(|| hash_all::<A>(&transaction))?, hash)?;
+            with_io_error(|| dump::dump(&transaction, &all_tables::<A>(), out))
+        }))
     }
 
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
@@ -177,11 +194,23 @@ impl<A: Application> Database for Redb<A> {
     }
 
     fn next_timer(&self) -> Option<ClusterTime> {
-        self.timer.as_ref().map(|(time, _)| *time)
+        self.timers.next().map(|(time, _)| time)
     }
 
     fn on_timer(&self, _: ClusterTime) -> Option<A::Command> {
-        self.timer.as_ref().map(|(_, command)| command.clone())
+        self.timers.next().map(|(_, command)| command.clone())
+    }
+
+    fn next_wall_timer(&self) -> Option<WallTime> {
+        self.timers.next_wall().map(|(time, _)| time)
+    }
+
+    fn on_wall_timer(&self, _: WallTime) -> Option<A::Command> {
+        self.timers.next_wall().map(|(_, command)| command.clone())
+    }
+
+    fn migration_checksums() -> Vec<u64> {
+        checksums::of::<A>()
     }
 
     fn command_level(command: &A::Command) -> Option<u8> {
@@ -200,29 +229,35 @@ impl<A: Application> fmt::Debug for Redb<A> {
 }
 
 /// The open transaction of a batch.
-struct Open {
+struct Open<'a, A: Application> {
     transaction: WriteTransaction,
     hash: u64,
+    timers: &'a mut Timers<A::Command>,
 }
 
-impl<A: Application> Transaction<Redb<A>> for Open {
+impl<A: Application> Transaction<Redb<A>> for Open<'_, A> {
     fn apply(
         &mut self,
         context: &mut Context<A::Event>,
         command: &A::Command,
     ) -> io::Result<Result<A::Output, A::Rejection>> {
         let tables = Tables::new(&self.transaction, A::TABLES, self.hash, true);
-        with_io_error(|| match A::apply(&tables, context, command) {
+        let rejection = match A::apply(&tables, context, command) {
             Ok(output) => {
                 self.hash = tables.hash();
-                Ok(Ok(output))
+                return Ok(Ok(output));
             }
-            Err(Error::Rejected(rejection)) => {
-                context.take_events();
-                tables.roll_back().map(|()| Err(rejection))
+            Err(Error::Rejected(rejection)) => Ok(Err(rejection)),
+            Err(Error::Redb(error)) if is_data_error(&error) => {
+                tracing::warn!(%error, index = context.index.0, "rejected an invalid command");
+                Err(InvalidCommand.into())
             }
-            Err(Error::Redb(error)) => Err(error),
-        })
+            Err(Error::Redb(error)) => return with_io_error(|| Err(error)),
+        };
+        context.take_events();
+        with_io_error(|| tables.roll_back())?;
+        self.timers.on_rejected(context, command);
+        rejection
     }
 
     fn on_upgrade(&mut self, context: &mut Context<A::Event>) -> io::Result<()> {
@@ -248,6 +283,18 @@ fn open_or_create(path: &Path) -> Result<redb::Database, redb::Error> {
         File::open(path.canonicalize()?.parent().unwrap_or(path))?.sync_all()?;
     }
     Ok(redb::Database::create(path)?)
+}
+
+/// Reads all rows, and returns their state hash.
+fn hash_all<A: Application>(transaction: &ReadTransaction) -> Result<u64, redb::Error> {
+    let mut hash = 0_u64;
+    for table in A::TABLES {
+        table.scan(transaction, &mut |key, value| {
+            hash = hash.wrapping_add(hash_row(table.table_name(), key, value));
+            Ok(())
+        })?;
+    }
+    Ok(hash)
 }
 
 fn all_tables<A: Application>() -> Vec<&'static dyn AnyTable> {

@@ -5,6 +5,7 @@
 #![warn(missing_docs)]
 
 mod application;
+mod checksums;
 mod database;
 mod dump;
 mod query;
@@ -16,3 +17,4 @@ pub use query::{Query, QueryError};
 /// The version of redb whose types this crate exposes.
 pub use redb;
 pub use tables::{AnyTable, Table, Tables};
+pub use tenure_adapter::Deadline;

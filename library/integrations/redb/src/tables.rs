@@ -3,6 +3,7 @@
 
 use std::borrow::Borrow;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
 
@@ -98,6 +99,8 @@ pub struct Tables<'a> {
     /// The former content of each changed row, oldest first; `None` in a migration, which is undone
     /// only with its transaction.
     undo: Option<RefCell<Vec<TableRow>>>,
+    /// The names of the tables that a migration has opened.
+    opened: RefCell<BTreeSet<&'static str>>,
 }
 
 impl<'a> Tables<'a> {
@@ -112,6 +115,7 @@ impl<'a> Tables<'a> {
             definitions,
             hash: Cell::new(hash),
             undo: can_undo.then(RefCell::default),
+            opened: RefCell::default(),
         }
     }
 
@@ -129,6 +133,9 @@ impl<'a> Tables<'a> {
         let Some(&listed) = self.definitions.iter().find(|it| it.table_name() == name) else {
             return Err(TableError::TableDoesNotExist(format!("{name} (add it to TABLES)")));
         };
+        if self.undo.is_none() {
+            self.opened.borrow_mut().insert(listed.table_name());
+        }
         Ok(Table {
             inner: self.transaction.open_table(definition)?,
             definition: listed,
@@ -138,6 +145,10 @@ impl<'a> Tables<'a> {
 
     pub(crate) fn hash(&self) -> u64 {
         self.hash.get()
+    }
+
+    pub(crate) fn opened(&self) -> BTreeSet<&'static str> {
+        self.opened.borrow().clone()
     }
 
     /// Undoes all changes.

@@ -1,9 +1,12 @@
-//! The trait that an application implements, and the errors of its commands.
+//! The trait that an application implements.
 
-use rusqlite::{Connection, ErrorCode, ffi};
+use rusqlite::Connection;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use tenure_adapter::Deadline;
 use tenure_runtime::{ClusterTime, Codec, Context, Sessions};
+
+use crate::error::{DataError, Error};
 
 /// The schema and the commands of a replicated SQLite database. All state is in the database, so no
 /// method takes `self`.
@@ -24,16 +27,18 @@ pub trait Application: 'static {
     /// The limits of sessions and idempotency keys, which are enabled by default.
     const SESSIONS: Sessions<Result<Self::Output, Self::Rejection>> = Sessions::ENABLED;
     /// The statements that create the tables of feature level 1. Later levels change them in
-    /// [`on_upgrade`](Self::on_upgrade), also in a new cluster.
+    /// [`on_upgrade`](Self::on_upgrade), also in a new cluster. A release that edits the statements
+    /// of a level which the cluster has reached does not start.
     const SCHEMA: &'static str;
 
-    /// Applies a committed command, in a savepoint. The method must be deterministic.
+    /// Applies a committed command, in a savepoint. Its SQL is deterministic by construction, and
+    /// its Rust code must be so too.
     ///
     /// # Errors
     ///
     /// A rejection, or an error of SQLite that is a [`DataError`], undoes the command's changes and
-    /// events, and is returned to the proposer. Any other error, such as a full disk or invalid
-    /// SQL, stops the member.
+    /// events, and is returned to the proposer. Any other error, such as a full disk, stops the
+    /// member, so pass on the errors that you do not expect.
     fn apply(
         connection: &Connection,
         context: &mut Context<Self::Event>,
@@ -41,7 +46,11 @@ pub trait Application: 'static {
     ) -> Result<Self::Output, Error<Self::Rejection>>;
 
     /// Migrates the schema and the data to [`Context::feature_level`], once for each level from 2
-    /// on. An error stops the member, and undoes the migration.
+    /// on. After an error, the migration is undone, and the cluster stays at its level.
+    ///
+    /// A migration that drops a table to which others refer, or has `PRAGMA foreign_keys = OFF`, is
+    /// begun again without foreign keys, and ends with `PRAGMA foreign_key_check`. Its own `BEGIN`
+    /// and `COMMIT` have no effect.
     fn on_upgrade(
         connection: &Connection,
         context: &mut Context<Self::Event>,
@@ -49,11 +58,23 @@ pub trait Application: 'static {
         Ok(())
     }
 
-    /// Returns the cluster time of the next timer, and the command that the leader proposes then.
-    /// The method runs after each transaction, so it should use an index.
+    /// Returns the earliest timers, each with the command that the leader proposes at its deadline:
+    /// the first `limit` in cluster time, and the first `limit` in wall-clock time. The method runs
+    /// after each transaction, so it should use an index.
     ///
-    /// The command must move or remove the timer. Other commands may be applied first, so `apply`
-    /// must check against [`Context::time`] what is still due.
+    /// A command must name its timer, and move or remove it. Other commands may be applied first,
+    /// so `apply` must check that the timer is still due. If the command is rejected, later timers
+    /// go first, and it is retried after a second, and then up to a minute. Each such timer raises
+    /// `limit`, so remove a timer that cannot succeed.
+    fn timers(
+        connection: &Connection,
+        limit: usize,
+    ) -> rusqlite::Result<Vec<(Deadline, Self::Command)>> {
+        look_ahead::<Self>(connection, limit)
+    }
+
+    /// Returns the earliest timer in cluster time. This is a short form of
+    /// [`timers`](Self::timers), for commands that remove their timer before anything can fail.
     fn next_timer(
         connection: &Connection,
     ) -> rusqlite::Result<Option<(ClusterTime, Self::Command)>> {
@@ -73,70 +94,27 @@ pub trait Application: 'static {
     /// Returns the application's name, which is that of its type by default. Members with different
     /// names reject each other, and each other's data.
     fn name() -> String {
-        let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
-        path.rsplit("::").next().unwrap_or(path).to_owned()
+        tenure_adapter::short_name::<Self>()
     }
 }
 
-/// An error from [`Application::apply`], with the rejection type `R`.
-#[derive(Debug, thiserror::Error)]
-pub enum Error<R> {
-    /// The application rejects the command.
-    #[error("{0}")]
-    Rejected(R),
-    /// A statement has failed.
-    #[error(transparent)]
-    Sqlite(#[from] rusqlite::Error),
-}
-
-/// An error of SQLite that follows from a command and the data, and so occurs on every member. It
-/// has none of SQLite's messages, which vary with the version.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
-pub enum DataError {
-    /// A `PRIMARY KEY` or `UNIQUE` constraint has failed.
-    #[error("a key is taken")]
-    Duplicate,
-    /// A foreign key constraint has failed.
-    #[error("a foreign key refers to no row")]
-    ForeignKey,
-    /// Another constraint has failed, a trigger has raised an error, or a value has the wrong type.
-    #[error("a constraint has failed")]
-    Constraint,
-    /// A query that must return a row has returned none.
-    #[error("there is no such row")]
-    NotFound,
-    /// A value exceeds SQLite's limits, or the type that it is converted to.
-    #[error("a value is out of range")]
-    OutOfRange,
-}
-
-impl DataError {
-    /// Returns `None` for an error that may be this member's own.
-    pub(crate) fn of(error: &rusqlite::Error) -> Option<DataError> {
-        use rusqlite::Error;
-        let error = match error {
-            Error::QueryReturnedNoRows => return Some(DataError::NotFound),
-            Error::IntegralValueOutOfRange(..) | Error::ToSqlConversionFailure(_) => {
-                return Some(DataError::OutOfRange);
-            }
-            // A sum that overflows becomes a floating-point number, for example.
-            Error::InvalidColumnType(..) => return Some(DataError::Constraint),
-            error => error.sqlite_error()?,
-        };
-        match (error.code, error.extended_code.get()) {
-            (
-                _,
-                ffi::SQLITE_CONSTRAINT_PRIMARYKEY
-                | ffi::SQLITE_CONSTRAINT_ROWID
-                | ffi::SQLITE_CONSTRAINT_UNIQUE,
-            ) => Some(DataError::Duplicate),
-            (_, ffi::SQLITE_CONSTRAINT_FOREIGNKEY) => Some(DataError::ForeignKey),
-            (ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch, _) => {
-                Some(DataError::Constraint)
-            }
-            (ErrorCode::TooBig, _) => Some(DataError::OutOfRange),
-            _ => None,
+/// Returns the first `limit` timers of an application that only tells the first. The one after it
+/// shows once the first one's command has removed that, even if the command then fails. The caller
+/// undoes all changes.
+fn look_ahead<A: Application + ?Sized>(
+    connection: &Connection,
+    limit: usize,
+) -> rusqlite::Result<Vec<(Deadline, A::Command)>> {
+    let mut timers = Vec::new();
+    while let Some((time, command)) = A::next_timer(connection)? {
+        timers.push((time.into(), command.clone()));
+        if timers.len() >= limit {
+            break;
         }
+        let mut context = Context::default();
+        context.time = time;
+        context.feature_level = A::FEATURE_LEVEL;
+        let _ = A::apply(connection, &mut context, &command);
     }
+    Ok(timers)
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rusqlite::{Connection, OpenFlags, Params};
 
@@ -29,6 +29,17 @@ impl Connector {
         Connector { path: path.to_owned(), configure, idle: Mutex::default() }
     }
 
+    pub(crate) fn in_memory(configure: fn(&Connection) -> rusqlite::Result<()>) -> Connector {
+        Connector::new(Path::new(":memory:"), configure)
+    }
+
+    /// Returns the path of a file that SQLite or this crate keeps beside the database.
+    pub(crate) fn path_with(&self, suffix: &str) -> PathBuf {
+        let mut path = self.path.clone().into_os_string();
+        path.push(suffix);
+        path.into()
+    }
+
     pub(crate) fn writer(&self) -> rusqlite::Result<Connection> {
         self.connect(OpenFlags::default())
     }
@@ -36,10 +47,12 @@ impl Connector {
     fn connect(&self, flags: OpenFlags) -> rusqlite::Result<Connection> {
         let connection = Connection::open_with_flags(&self.path, flags)?;
         // With `NORMAL`, a power loss may undo the last commits, which the Raft log then repeats.
-        // The size limit shrinks the WAL after a load or a long read transaction.
+        // The size limit shrinks the WAL after a load or a long read transaction. A temporary
+        // directory may be missing or full on some members.
         connection.execute_batch(
             "PRAGMA synchronous = NORMAL;
              PRAGMA foreign_keys = ON;
+             PRAGMA temp_store = MEMORY;
              PRAGMA journal_size_limit = 67108864",
         )?;
         connection.set_prepared_statement_cache_capacity(128);
@@ -48,7 +61,7 @@ impl Connector {
     }
 
     pub(crate) fn snapshot(self: Arc<Self>) -> rusqlite::Result<Snapshot> {
-        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let idle = lock(&self.idle).pop();
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let connection = idle.map_or_else(|| self.connect(flags), Ok)?;
         // `BEGIN` alone does nothing: the read transaction starts at the first read.
@@ -77,7 +90,7 @@ impl Deref for Snapshot {
 impl Drop for Snapshot {
     fn drop(&mut self) {
         let ended = self.connection.take().filter(|it| execute(it, "ROLLBACK", []).is_ok());
-        let mut idle = self.connector.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = lock(&self.connector.idle);
         if idle.len() < MAX_IDLE {
             idle.extend(ended);
         }
@@ -90,6 +103,16 @@ pub(crate) fn execute(
     parameters: impl Params,
 ) -> rusqlite::Result<()> {
     connection.prepare_cached(sql)?.execute(parameters).map(drop)
+}
+
+/// Whether a query returns any row.
+pub(crate) fn exists(connection: &Connection, sql: &str) -> rusqlite::Result<bool> {
+    connection.prepare_cached(sql)?.exists([])
+}
+
+/// Locks a value that SQLite's callbacks share. None of them panics while it holds the lock.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the first column of a query's rows.

@@ -1,19 +1,27 @@
 //! The state machine: transactions, receipts and syncs.
 
+use std::cell::RefCell;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
 use rusqlite::Connection;
+use tenure_adapter::{Timers, verify_copy};
 use tenure_runtime::{
-    Batch, ClusterTime, Context, Database, Sessions, SnapshotReader, Transaction, View,
+    Batch, ClusterTime, Context, Database, Sessions, SnapshotReader, Transaction, View, WallTime,
 };
 
-use crate::application::{Application, DataError, Error};
-use crate::connection::{Connector, Fallible, Snapshot, execute, strings, with_io_error};
+use crate::application::Application;
+use crate::connection::{Connector, Fallible, Snapshot, execute, exists, strings, with_io_error};
 use crate::dump::{self, dump};
-use crate::hash::Hasher;
+use crate::maintenance::{self, WalLimit};
+use crate::writer::{Functions, Writer};
+use crate::{checksums, hash};
+
+/// The number of repeated commands from which a transaction ends. So a command that rolls it back
+/// causes a bounded amount of work on average.
+const MAX_REPEATED_COMMANDS: usize = 32;
 
 const CREATE_RECEIPTS: &str =
     "CREATE TABLE IF NOT EXISTS tenure_receipt (number INTEGER PRIMARY KEY, bytes BLOB NOT NULL)";
@@ -22,11 +30,15 @@ const CREATE_RECEIPTS: &str =
 /// [`Member::start`](tenure_runtime::Member::start).
 pub struct Sqlite<A: Application> {
     pub(crate) connector: Arc<Connector>,
-    connection: Connection,
-    hasher: Hasher,
+    writer: Writer,
+    /// Whether a transaction has failed, so that the writer must be replaced before the next one.
+    has_failed: bool,
     /// The state hash after the last commit.
-    hash: u64,
-    timer: Option<(ClusterTime, A::Command)>,
+    hash: Option<u64>,
+    timers: Timers<A::Command>,
+    wal_limit: WalLimit,
+    /// A value that each open [`View`] has a clone of.
+    views: Arc<()>,
     /// Whether the database is known to be in WAL mode, and to have the table of receipts.
     is_prepared: bool,
 }
@@ -48,14 +60,40 @@ impl<A: Application> Sqlite<A> {
         if strings(&connection, "PRAGMA encoding", [])? != ["UTF-8"] {
             return Err("the database's encoding is not UTF-8".into());
         }
-        if !connection.prepare("SELECT 1 FROM sqlite_schema")?.exists([])? {
+        if !exists(&connection, "SELECT 1 FROM sqlite_schema")? {
             enable_wal(&connection)?;
-            create(&connection, A::SCHEMA)?;
+            create::<A>(&connector)?;
         }
-        let hasher = Hasher::new(&connection)?;
-        let hash = hasher.hash(&connection)?;
-        let timer = A::next_timer(&connection)?;
-        Ok(Sqlite { connector, connection, hasher, hash, timer, is_prepared: false })
+        let mut writer = Writer::new(connection)?;
+        let mut timers = Timers::default();
+        timers.replace(writer.timers::<A>(timers.limit())?);
+        Ok(Sqlite {
+            connector,
+            hash: writer.hash(),
+            writer,
+            has_failed: false,
+            timers,
+            wal_limit: WalLimit::new(),
+            views: Arc::default(),
+            is_prepared: false,
+        })
+    }
+
+    /// Replaces the writer, whose triggers and hash belong to a state that is gone.
+    fn reconnect(&mut self) -> Fallible<()> {
+        *self = Sqlite { views: self.views.clone(), ..Self::connect(&self.connector.path)? };
+        Ok(())
+    }
+
+    /// Returns the file's free space to the file system, like `VACUUM`, and keeps all rowids. Call
+    /// it between [`open`](Self::open) and `Member::start`, on one member at a time.
+    ///
+    /// It needs free space for two copies of the data, and changes nothing if it is interrupted.
+    pub fn vacuum(&mut self) -> io::Result<()> {
+        with_io_error(|| {
+            maintenance::vacuum(&self.connector)?;
+            self.reconnect()
+        })
     }
 
     /// Begins a read transaction. In the closure of
@@ -67,9 +105,12 @@ impl<A: Application> Sqlite<A> {
 
     /// Gives an imported database the journal mode and the table that a new one has.
     fn prepare_for_writes(&mut self) -> Fallible<()> {
+        if self.has_failed {
+            self.reconnect()?;
+        }
         if !self.is_prepared {
-            enable_wal(&self.connection)?;
-            execute(&self.connection, CREATE_RECEIPTS, [])?;
+            enable_wal(&self.writer.connection)?;
+            execute(&self.writer.connection, CREATE_RECEIPTS, [])?;
             self.is_prepared = true;
         }
         Ok(())
@@ -77,16 +118,26 @@ impl<A: Application> Sqlite<A> {
 
     fn commit(&mut self, batch: Batch<'_, Self>) -> Fallible<()> {
         self.prepare_for_writes()?;
-        let connection = &self.connection;
-        execute(connection, "BEGIN IMMEDIATE", [])?;
-        let receipt = batch.apply(&mut Open { connection, hasher: &self.hasher })?;
+        self.writer.begin()?;
+        let receipt = batch.apply(&mut Open::<A> {
+            writer: RefCell::new(&mut self.writer),
+            timers: &mut self.timers,
+            applied: Vec::new(),
+            repeated: 0,
+        })?;
+        let connection = &self.writer.connection;
         let row = (receipt.number.cast_signed(), &receipt.bytes);
         execute(connection, "INSERT INTO tenure_receipt VALUES (?, ?)", row)?;
         let oldest = [receipt.oldest_needed.cast_signed()];
         execute(connection, "DELETE FROM tenure_receipt WHERE number < ?", oldest)?;
-        self.hash = self.hasher.hash(connection)?;
-        self.timer = A::next_timer(connection)?;
-        Ok(execute(connection, "COMMIT", [])?)
+        self.writer.commit()?;
+        self.hash = self.writer.hash();
+        self.timers.replace(self.writer.timers::<A>(self.timers.limit())?);
+        // Waiting for the copy of a large database would be in vain.
+        if Arc::strong_count(&self.views) == 1 {
+            self.wal_limit.enforce(&self.connector, &self.writer.connection)?;
+        }
+        Ok(())
     }
 }
 
@@ -99,8 +150,8 @@ impl<A: Application> Database for Sqlite<A> {
 
     fn write(&mut self, batch: Batch<'_, Self>) -> io::Result<()> {
         with_io_error(|| self.commit(batch)).inspect_err(|_| {
-            // This fails if SQLite has rolled back by itself.
-            let _ = execute(&self.connection, "ROLLBACK", []);
+            self.writer.abandon();
+            self.has_failed = true;
         })
     }
 
@@ -109,32 +160,26 @@ impl<A: Application> Database for Sqlite<A> {
         // A commit stays in the WAL until SQLite has synced it in the main file, so syncing the WAL
         // is enough. `PRAGMA wal_checkpoint` is no substitute: behind a reader, it either waits or
         // syncs nothing. Never open the main file like this: closing it would drop SQLite's locks.
-        let mut wal = self.connector.path.clone().into_os_string();
-        wal.push("-wal");
-        File::options().write(true).open(wal)?.sync_data()
+        File::options().write(true).open(self.connector.path_with("-wal"))?.sync_data()
     }
 
     fn receipts(&self) -> io::Result<Vec<Vec<u8>>> {
         with_io_error(|| {
             let table = "SELECT 1 FROM sqlite_schema WHERE name = 'tenure_receipt'";
-            if !self.connection.prepare(table)?.exists([])? {
+            if !exists(&self.writer.connection, table)? {
                 return Ok(Vec::new());
             }
-            let mut select = self.connection.prepare("SELECT bytes FROM tenure_receipt")?;
+            let mut select = self.writer.connection.prepare("SELECT bytes FROM tenure_receipt")?;
             Ok(select.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?)
         })
     }
 
     fn is_empty(&self) -> io::Result<bool> {
         let mut expected = Vec::new();
-        with_io_error(|| {
-            let new = Connector::new(Path::new(":memory:"), A::configure).writer()?;
-            create(&new, A::SCHEMA)?;
-            dump(&new, &mut expected)
-        })?;
+        with_io_error(|| dump(&create::<A>(&Connector::in_memory(A::configure))?, &mut expected))?;
         // The dump of a large database ends as soon as it has filled this buffer.
         let mut found = vec![0; expected.len()];
-        match with_io_error(|| dump(&self.connection, &mut &mut found[..])) {
+        match with_io_error(|| dump(&self.writer.connection, &mut &mut found[..])) {
             Err(error) if error.kind() == io::ErrorKind::WriteZero => Ok(false),
             result => result.map(|()| found == expected),
         }
@@ -142,29 +187,47 @@ impl<A: Application> Database for Sqlite<A> {
 
     fn view(&self) -> io::Result<View> {
         let snapshot = self.snapshot().map_err(io::Error::other)?;
-        Ok(Box::new(move |out| with_io_error(|| dump(&snapshot, out))))
+        let expected = self.hash;
+        let view = self.views.clone();
+        Ok(Box::new(move |out| {
+            let _view = view;
+            if let Some(expected) = expected {
+                verify_copy(with_io_error(|| hash::scan(&snapshot))?, expected)?;
+            }
+            with_io_error(|| dump(&snapshot, out))
+        }))
     }
 
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         with_io_error(|| {
             self.prepare_for_writes()?;
             dump::load(self.connector.writer()?, input)?;
-            // The old connection's triggers belong to tables that are gone.
-            *self = Self::connect(&self.connector.path)?;
-            Ok(())
+            self.reconnect()
         })
     }
 
     fn state_hash(&self) -> Option<u64> {
-        Some(self.hash)
+        self.hash
     }
 
     fn next_timer(&self) -> Option<ClusterTime> {
-        self.timer.as_ref().map(|(time, _)| *time)
+        self.timers.next().map(|(time, _)| time)
     }
 
     fn on_timer(&self, _: ClusterTime) -> Option<A::Command> {
-        self.timer.as_ref().map(|(_, command)| command.clone())
+        self.timers.next().map(|(_, command)| command.clone())
+    }
+
+    fn next_wall_timer(&self) -> Option<WallTime> {
+        self.timers.next_wall().map(|(time, _)| time)
+    }
+
+    fn on_wall_timer(&self, _: WallTime) -> Option<A::Command> {
+        self.timers.next_wall().map(|(_, command)| command.clone())
+    }
+
+    fn migration_checksums() -> Vec<u64> {
+        checksums::of::<A>()
     }
 
     fn command_level(command: &A::Command) -> Option<u8> {
@@ -183,46 +246,65 @@ impl<A: Application> fmt::Debug for Sqlite<A> {
 }
 
 /// The open transaction of a batch.
-struct Open<'a> {
-    connection: &'a Connection,
-    hasher: &'a Hasher,
+struct Open<'a, A: Application> {
+    writer: RefCell<&'a mut Writer>,
+    timers: &'a mut Timers<A::Command>,
+    /// The commands that have succeeded, in case a later one rolls the transaction back.
+    applied: Vec<(Context, A::Command)>,
+    /// The number of commands that were repeated for that reason.
+    repeated: usize,
 }
 
-impl<A: Application> Transaction<Sqlite<A>> for Open<'_> {
+impl<A: Application> Open<'_, A> {
+    /// Applies the earlier commands of the batch again. Their outputs and events are known.
+    fn repeat(&mut self) -> Fallible<()> {
+        for (context, command) in &self.applied {
+            let applied =
+                self.writer.get_mut().apply::<A>(&mut context.with_event_type(), command)?;
+            if applied.output.is_err() {
+                return Err(
+                    "a command has failed when it was repeated: it is not deterministic".into()
+                );
+            }
+        }
+        self.repeated += self.applied.len();
+        Ok(())
+    }
+}
+
+impl<A: Application> Transaction<Sqlite<A>> for Open<'_, A> {
     fn apply(
         &mut self,
         context: &mut Context<A::Event>,
         command: &A::Command,
     ) -> io::Result<Result<A::Output, A::Rejection>> {
-        let connection = self.connection;
         with_io_error(|| {
-            execute(connection, "SAVEPOINT command", [])?;
-            let output = match A::apply(connection, context, command) {
-                Ok(output) => Ok(output),
-                Err(Error::Rejected(rejection)) => Err(rejection),
-                Err(Error::Sqlite(error)) => Err(DataError::of(&error).ok_or(error)?.into()),
-            };
-            if connection.is_autocommit() {
-                return Err("a command has ended the transaction, as `OR ROLLBACK` does".into());
+            let applied = self.writer.get_mut().apply::<A>(context, command)?;
+            if applied.has_lost_batch {
+                self.repeat()?;
             }
-            if output.is_err() {
-                execute(connection, "ROLLBACK TO command", [])?;
-                context.take_events();
+            if applied.output.is_ok() {
+                self.applied.push((context.with_event_type(), command.clone()));
+            } else {
+                self.timers.on_rejected(context, command);
             }
-            execute(connection, "RELEASE command", [])?;
-            Ok(output)
+            Ok(applied.output)
         })
     }
 
     fn on_upgrade(&mut self, context: &mut Context<A::Event>) -> io::Result<()> {
-        with_io_error(|| {
-            self.hasher.remove_triggers(self.connection)?;
-            Ok(A::on_upgrade(self.connection, context)?)
-        })
+        // A migration is the last entry of its batch, so it is never repeated.
+        with_io_error(|| self.writer.get_mut().migrate::<A>(context))
     }
 
     fn state_hash(&self) -> io::Result<Option<u64>> {
-        with_io_error(|| self.hasher.hash(self.connection)).map(Some)
+        let mut writer = self.writer.borrow_mut();
+        writer.update_hash().map_err(io::Error::other)?;
+        Ok(writer.hash())
+    }
+
+    fn is_full(&self) -> bool {
+        self.repeated >= MAX_REPEATED_COMMANDS
     }
 }
 
@@ -233,6 +315,11 @@ fn enable_wal(connection: &Connection) -> Fallible<()> {
     Ok(())
 }
 
-fn create(connection: &Connection, schema: &str) -> rusqlite::Result<()> {
-    connection.execute_batch(&format!("BEGIN; {CREATE_RECEIPTS}; {schema}\n; COMMIT"))
+/// Creates the schema of feature level 1, and returns the connection that has done so.
+fn create<A: Application>(connector: &Connector) -> Fallible<Connection> {
+    let connection = connector.writer()?;
+    // Rows that the schema inserts must be the same on all members too.
+    Functions::install(&connection)?;
+    connection.execute_batch(&format!("BEGIN; {CREATE_RECEIPTS}; {}\n; COMMIT", A::SCHEMA))?;
+    Ok(connection)
 }

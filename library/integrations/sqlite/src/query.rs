@@ -1,14 +1,14 @@
-//! Linearizable queries.
+//! Queries, which run beside the member.
 
-use std::panic::resume_unwind;
+use std::time::Duration;
 
 use rusqlite::Connection;
-use tenure_runtime::{Failure, Member};
-use tokio::task::{JoinError, spawn_blocking};
+use tenure_adapter::run_query;
+use tenure_runtime::{Failure, FeedPosition, Member};
 
 use crate::{Application, Sqlite};
 
-/// An error from [`Query::query`].
+/// An error from a [`Query`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum QueryError {
@@ -32,6 +32,21 @@ pub trait Query: private::Sealed {
         &self,
         query: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> impl Future<Output = Result<T, QueryError>> + Send;
+
+    /// Like [`query`](Self::query), but may miss the commands that have completed within `max_age`
+    /// before this call: see [`Member::read_within`].
+    fn query_within<T: Send + 'static>(
+        &self,
+        max_age: Duration,
+        query: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> impl Future<Output = Result<T, QueryError>> + Send;
+
+    /// Like [`query`](Self::query), but also returns the position from which a
+    /// [feed](Member::feed) has exactly the events that the query has not seen.
+    fn query_with_position<T: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> impl Future<Output = Result<(T, FeedPosition), QueryError>> + Send;
 }
 
 impl<A: Application> private::Sealed for Member<Sqlite<A>> {}
@@ -41,12 +56,24 @@ impl<A: Application> Query for Member<Sqlite<A>> {
         &self,
         query: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, QueryError> {
-        let connector = self.read(|database| database.connector.clone()).await?;
-        let run = move || query(&*connector.snapshot()?);
-        match spawn_blocking(run).await.map_err(JoinError::try_into_panic) {
-            Ok(result) => Ok(result?),
-            Err(Ok(panic)) => resume_unwind(panic),
-            Err(Err(_)) => Err(Failure::Stopped.into()),
-        }
+        let source = self.read(|database| database.connector.clone()).await?;
+        Ok(run_query(move || query(&*source.snapshot()?)).await??)
+    }
+
+    async fn query_within<T: Send + 'static>(
+        &self,
+        max_age: Duration,
+        query: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T, QueryError> {
+        let source = self.read_within(max_age, |database| database.connector.clone()).await?;
+        Ok(run_query(move || query(&*source.snapshot()?)).await??)
+    }
+
+    async fn query_with_position<T: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<(T, FeedPosition), QueryError> {
+        let (snapshot, position) = self.read_with_position(Sqlite::snapshot).await?;
+        Ok((run_query(move || query(&*snapshot?)).await??, position))
     }
 }
