@@ -1,13 +1,14 @@
 //! Tests of the adapter, with an application that uses each of its features.
 
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tempfile::tempdir;
 use tenure_redb::redb::{self, ReadTransaction, ReadableTable, TableDefinition};
-use tenure_redb::{AnyTable, Application, Error, Query, Redb, Tables};
+use tenure_redb::{AnyTable, Application, Deadline, Error, Query, Redb, Tables};
 use tenure_runtime::testing::Cluster;
-use tenure_runtime::{ClusterTime, Context, StateMachine};
+use tenure_runtime::{ClusterTime, Context, Failure, Member, ProposeError, StateMachine, WallTime};
 use tenure_testkit::{Random, Simulation};
 
 const STOCK: TableDefinition<&str, u64> = TableDefinition::new("stock");
@@ -142,4 +143,128 @@ async fn existing_rows_are_imported_and_later_ones_are_refused() {
     assert!(error.contains("changed outside a command"), "{error}");
     insert(&path, TableDefinition::new("other"), "unlisted");
     assert!(open().unwrap_err().to_string().contains("not in TABLES"));
+}
+
+/// Orders that each take one item at a wall-clock time. The migration sets the stock to `GIFT`, and
+/// fails for 0.
+struct Orders<const LEVEL: u8, const GIFT: u64>;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum Order {
+    Supply(String),
+    Schedule { item: String, delay_s: u64 },
+    Take { item: String, due: u64 },
+    OpenTwice,
+}
+
+impl<const LEVEL: u8, const GIFT: u64> Application for Orders<LEVEL, GIFT> {
+    type Command = Order;
+    type Output = ();
+    type Rejection = ();
+    type Event = ();
+    const FEATURE_LEVEL: u8 = LEVEL;
+    const TABLES: &[&dyn AnyTable] = &[&STOCK, &DEADLINES];
+
+    fn apply(tables: &Tables, context: &mut Context, order: &Order) -> Result<(), Error<()>> {
+        let mut stock = tables.open(STOCK)?;
+        let mut deadlines = tables.open(DEADLINES)?;
+        match order {
+            Order::Supply(item) => drop(stock.insert(item.as_str(), 1)?),
+            Order::Schedule { item, delay_s } => {
+                let due = context.wall_time.after(Duration::from_secs(*delay_s));
+                deadlines.insert((due.0, item.as_str()), ())?;
+            }
+            Order::Take { item, due } => {
+                deadlines.remove((*due, item.as_str()))?.ok_or(Error::Rejected(()))?;
+                stock.remove(item.as_str())?.ok_or(Error::Rejected(()))?;
+            }
+            Order::OpenTwice => {
+                stock.insert("undone", 1)?;
+                tables.open(STOCK)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn on_upgrade(tables: &Tables, _: &mut Context) -> Result<(), redb::Error> {
+        tables.open(STOCK)?.insert("gift", GIFT)?;
+        if GIFT == 0 { Err(std::io::Error::other("no gift").into()) } else { Ok(()) }
+    }
+
+    fn timers(db: &ReadTransaction, limit: usize) -> Result<Vec<(Deadline, Order)>, redb::Error> {
+        let mut timers = Vec::new();
+        for row in db.open_table(DEADLINES)?.iter()?.take(limit) {
+            let key = row?.0;
+            let (due, item) = key.value();
+            timers.push((WallTime(due).into(), Order::Take { item: item.to_owned(), due }));
+        }
+        Ok(timers)
+    }
+}
+
+/// Starts the only member of a cluster, and gives it the time to become the leader and to migrate.
+async fn start<A: Application>(cluster: &Cluster, directory: &Path) -> Member<Redb<A>> {
+    let member = cluster.start(0, Redb::open(directory.join("db")).unwrap()).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    member
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_invalid_use_of_redb_rejects_its_command() {
+    let (cluster, directory) = (Cluster::new(1, 1), tempdir().unwrap());
+    let member = start::<Orders<1, 1>>(&cluster, directory.path()).await;
+    let error = member.propose(Order::OpenTwice).await.unwrap_err();
+    assert!(matches!(error, ProposeError::Rejected { failure: Failure::Invalid, .. }), "{error:?}");
+    assert_eq!(member.query(read_stock).await.unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_timer_delays_no_other() {
+    let (cluster, directory) = (Cluster::new(1, 1), tempdir().unwrap());
+    let member = start::<Orders<1, 1>>(&cluster, directory.path()).await;
+    let schedule = |item: &str, delay_s| Order::Schedule { item: item.to_owned(), delay_s };
+    for order in [Order::Supply("b".to_owned()), schedule("a", 1), schedule("b", 2)] {
+        member.propose(order).await.unwrap().unwrap();
+    }
+    assert_eq!(member.query(read_stock).await.unwrap().len(), 1);
+    tokio::time::sleep(Duration::from_millis(2500)).await;
+    assert_eq!(member.query(read_stock).await.unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_migration_counts_only_if_it_succeeds_and_cannot_be_edited_then() {
+    let (cluster, directory) = (Cluster::new(1, 1), tempdir().unwrap());
+    let directory = directory.path();
+    start::<Orders<1, 0>>(&cluster, directory).await.shutdown().await.unwrap();
+    let member = start::<Orders<2, 0>>(&cluster, directory).await;
+    let why = member.status().await.unwrap().upgrade_failure.unwrap();
+    assert!(why.contains("no gift"), "{why}");
+    assert_eq!((member.feature_level(), member.query(read_stock).await.unwrap()), (1, Vec::new()));
+    member.shutdown().await.unwrap();
+    start::<Orders<1, 0>>(&cluster, directory).await.shutdown().await.unwrap();
+
+    let member = start::<Orders<2, 1>>(&cluster, directory).await;
+    assert_eq!(member.query(read_stock).await.unwrap(), [("gift".to_owned(), 1)]);
+    member.shutdown().await.unwrap();
+    let edited = Redb::<Orders<2, 2>>::open(directory.join("db")).unwrap();
+    let error = cluster.start(0, edited).await.unwrap_err().to_string();
+    assert!(error.contains("Undo that edit"), "{error}");
+}
+
+#[test]
+fn a_compaction_shrinks_the_file_and_keeps_the_rows() {
+    let directory = tempdir().unwrap();
+    let path = directory.path().join("db");
+    let mut database = Redb::<Store>::open(&path).unwrap();
+    let mut context = Context::default();
+    database.apply(&mut context, &change(&[(&"x".repeat(4 << 20), 1)])).unwrap();
+    context.time = ClusterTime(5_000_000);
+    for command in [change(&[("kept", 1)]), Command::Expire] {
+        database.apply(&mut context, &command).unwrap();
+    }
+    let size = || std::fs::metadata(&path).unwrap().len();
+    let before = size();
+    database.compact().unwrap();
+    assert!(size() < before / 4, "{} of {before} bytes", size());
+    assert_eq!(stock(&database), [("kept".to_owned(), 1)]);
 }

@@ -1,0 +1,75 @@
+//! Tests that an error which follows from a command and the data rejects that command alone.
+
+use tenure_runtime::{Batch, Context, Database, Receipt};
+use tenure_sqlite::{DataError, Sqlite};
+
+use crate::cluster::{Cluster, Output, Sql, execute, query, rows};
+
+const SCHEMA: &str = "CREATE TABLE log (n);
+    CREATE VIRTUAL TABLE words USING fts5 (body); INSERT INTO words VALUES ('a');
+    CREATE TABLE chain (id INTEGER PRIMARY KEY, parent REFERENCES chain ON DELETE CASCADE);
+    WITH RECURSIVE n(id) AS (SELECT 1 UNION SELECT id + 1 FROM n LIMIT 1100)
+        INSERT INTO chain SELECT id, nullif(id - 1, 0) FROM n;
+    CREATE TABLE parent (id INTEGER PRIMARY KEY, name UNIQUE ON CONFLICT ROLLBACK);
+    INSERT INTO parent VALUES (1, 'a');
+    CREATE TABLE child (parent REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
+    CREATE TRIGGER frozen BEFORE DELETE ON parent BEGIN SELECT RAISE(ABORT, 'account frozen'); END;
+    CREATE TRIGGER closed BEFORE UPDATE ON parent BEGIN SELECT RAISE(ROLLBACK, 'closed'); END";
+
+#[tokio::test(start_paused = true)]
+async fn no_statement_stops_a_member() {
+    let cluster = Cluster::new(3);
+    let members = cluster.start_all::<Sql>().await;
+    execute(&members[0], SCHEMA).await.unwrap();
+    for (sql, message) in [
+        ("SELECT * FROM words WHERE body MATCH 'o''brien'", "syntax error"),
+        ("SELECT 'a' LIKE printf('%.50001c', '%')", "too complex"),
+        ("DELETE FROM chain WHERE id = 1", "too deep"),
+        ("SELECT json('{')", "malformed JSON"),
+        ("SELECT abs(-9223372036854775807 - 1)", "overflow"),
+        ("SELECT zeroblob(2000000000)", "out of range"),
+        ("SELECT * FROM missing", "no such table"),
+        ("SELEKT", "syntax error"),
+        ("BEGIN", "use a savepoint"),
+        ("COMMIT", "use a savepoint"),
+        ("RELEASE tenure_command", "reserved"),
+        ("VACUUM", "VACUUM"),
+        ("INSERT INTO child VALUES (7)", "a foreign key refers to no row"),
+        ("INSERT INTO parent VALUES (2, 'a')", "a key is taken"),
+        ("DELETE FROM parent", "account frozen"),
+        ("UPDATE parent SET name = 'b'", "closed"),
+    ] {
+        let command = format!("INSERT INTO log VALUES (1); {sql}");
+        let error = execute(&members[1], &command).await.unwrap_err().to_string();
+        assert!(error.contains(message), "{sql}: {error}");
+    }
+    execute(&members[2], "INSERT INTO log VALUES (2)").await.unwrap();
+    assert_eq!(query(&cluster.start_all::<Sql>().await, "SELECT * FROM log").await, ["2"]);
+}
+
+#[test]
+fn a_command_has_the_result_that_it_would_have_alone_in_its_batch() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut database = Sqlite::<Sql>::open(directory.path().join("db")).unwrap();
+    let mut outputs = Vec::new();
+    let commands = [
+        SCHEMA,
+        "INSERT INTO child VALUES (2)",
+        "INSERT INTO parent VALUES (2, 'b')",
+        "INSERT INTO child VALUES (3); INSERT INTO parent VALUES (3, 'c')",
+        "UPDATE parent SET name = 'z'",
+        "INSERT INTO child VALUES (2)",
+    ];
+    let batch = Batch::new(|transaction| {
+        for sql in commands {
+            let output: Output = transaction.apply(&mut Context::default(), &sql.to_owned())?;
+            outputs.push(output.err());
+        }
+        Ok(Receipt::new(1, Vec::new(), 1))
+    });
+    database.write(batch).unwrap();
+    let closed = DataError::Raised("closed".into());
+    assert_eq!(outputs, [None, Some(DataError::ForeignKey), None, None, Some(closed), None]);
+    let stored = rows(&database.snapshot().unwrap(), "SELECT * FROM parent; SELECT * FROM child");
+    assert_eq!(stored.unwrap(), ["1,a", "2,b", "3,c", "3", "2"]);
+}
