@@ -3,13 +3,12 @@
 use serde::{Deserialize, Serialize};
 use tenure_runtime::{ClusterTime, Context};
 use tenure_sqlite::rusqlite::{self, Connection};
-use tenure_sqlite::{Application, DataError, Error};
+use tenure_sqlite::{Application, DataError, Deadline, Error};
 
 /// The maximum length of an account's name, in bytes.
 pub const MAX_NAME_BYTES: usize = 100;
 
-/// A change to the database. The client chooses all ids: once a table has the largest rowid, SQLite
-/// would choose them at random.
+/// A change to the database. The client chooses all ids.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are the columns of the schema")]
 pub enum Command {
@@ -40,7 +39,7 @@ pub enum Rejection {
         "a balance cannot be negative, an amount must be above 0, and the accounts must differ"
     )]
     Constraint,
-    #[error("the balance would overflow")]
+    #[error("the balance or the id is too large")]
     Overflow,
 }
 
@@ -49,6 +48,7 @@ impl From<DataError> for Rejection {
         match error {
             DataError::Duplicate => Rejection::Duplicate,
             DataError::ForeignKey | DataError::NotFound => Rejection::NoAccount,
+            DataError::OutOfRange => Rejection::Overflow,
             _ => Rejection::Constraint,
         }
     }
@@ -125,15 +125,16 @@ impl Application for Bank {
         )
     }
 
-    fn next_timer(db: &Connection) -> rusqlite::Result<Option<(ClusterTime, Command)>> {
+    fn timers(db: &Connection, limit: usize) -> rusqlite::Result<Vec<(Deadline, Command)>> {
         if !db.table_exists(None, "hold")? {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let mut select =
-            db.prepare_cached("SELECT deadline_us, id FROM hold ORDER BY 1, 2 LIMIT 1")?;
-        let first: Option<(i64, i64)> =
-            select.query_map([], |row| row.try_into())?.next().transpose()?;
-        Ok(first.map(|(us, hold)| (ClusterTime(us.cast_unsigned()), Command::Release { hold })))
+        let mut select = db.prepare_cached("SELECT deadline_us, id FROM hold ORDER BY 1, 2")?;
+        let timers = select.query_map([], |row| {
+            let deadline = ClusterTime(row.get::<_, i64>(0)?.cast_unsigned());
+            Ok((deadline.into(), Command::Release { hold: row.get(1)? }))
+        })?;
+        timers.take(limit).collect()
     }
 }
 
@@ -146,7 +147,7 @@ fn deposit(
 ) -> Result<i64, Error<Rejection>> {
     let mut select = db.prepare_cached("SELECT balance FROM account WHERE id = ?")?;
     let old: i64 = select.query_row([account], |row| row.get(0))?;
-    // The holds must still fit when they expire: a timer's command must not be rejected.
+    // The holds must still fit when they expire.
     let mut held = 0;
     if context.feature_level >= 2 {
         let sum = "SELECT coalesce(sum(amount), 0) FROM hold WHERE account = ?";

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
@@ -11,11 +12,12 @@ use axum::response::{IntoResponse, Response, Sse};
 use axum::routing::{get, post};
 use axum::{BoxError, Json, Router};
 use futures_util::{StreamExt, stream};
+use serde::Serialize;
 use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
 use tenure_admin::Admin;
-use tenure_runtime::{IdempotencyKey, Member, SessionError, Update};
-use tenure_sqlite::{Query, Snapshot, Sqlite, rusqlite};
+use tenure_runtime::{Feed, FeedPosition, IdempotencyKey, Member, SessionError};
+use tenure_sqlite::{Query, Sqlite};
 use tokio_util::sync::CancellationToken;
 
 use crate::bank::{self, Balance, Bank, Command};
@@ -71,12 +73,15 @@ async fn require_token(service: State<Service>, request: Request, next: Next) ->
 async fn execute(
     service: State<Service>,
     headers: HeaderMap,
-    Json(command): Json<Command>,
+    body: Bytes,
 ) -> Result<Json<Value>, Refusal> {
     let Some(key) = headers.get("idempotency-key") else {
         return Err(Refusal(StatusCode::BAD_REQUEST, "an Idempotency-Key is required".into()));
     };
-    let key = IdempotencyKey::new(key).for_request(json!(command).to_string());
+    let Json(command) =
+        Json::<Command>::from_bytes(&body).map_err(|it| Refusal(it.status(), it.body_text()))?;
+    // A later release may parse the same request into a command with more fields.
+    let key = IdempotencyKey::new(key).for_request(body);
     let proposal = service.member.propose_idempotent(key, command);
     match tokio::time::timeout(COMMAND_TIMEOUT, proposal).await.map_err(unavailable)? {
         Ok(Ok(balance)) => Ok(Json(json!({ "balance": balance }))),
@@ -91,19 +96,31 @@ async fn balances(service: State<Service>) -> Result<Json<Vec<Balance>>, Refusal
     service.member.query(bank::balances).await.map(Json).map_err(unavailable)
 }
 
-/// Streams all balances, and then each change. A client that falls behind gets all balances again.
-async fn events(State(service): State<Service>) -> Result<impl IntoResponse, Refusal> {
-    let (first, updates) = service.member.subscribe(Sqlite::snapshot).await.map_err(unavailable)?;
-    let events = stream::iter([Update::Reset(first)]).chain(updates).then(to_event);
-    Ok(Sse::new(events.take_until(service.shutdown.cancelled_owned())).keep_alive(KeepAlive::new()))
+/// Streams all balances, and then each change. A client that reconnects, to any member, gets the
+/// changes that it has missed or, if those are gone, all balances again.
+async fn events(service: State<Service>, headers: HeaderMap) -> Result<impl IntoResponse, Refusal> {
+    let member = &service.member;
+    let mut all = None;
+    let feed = if let Some(feed) = resume(member, &headers).await {
+        feed
+    } else {
+        let (balances, position) =
+            member.query_with_position(bank::balances).await.map_err(unavailable)?;
+        all = Some(to_event("balances", position, balances));
+        member.feed(position).await.map_err(unavailable)?
+    };
+    let changes = feed.map(|item| item.map(|(position, it)| to_event("balance", position, it))?);
+    let events = stream::iter(all).chain(changes);
+    let until_shutdown = events.take_until(service.shutdown.clone().cancelled_owned());
+    Ok(Sse::new(until_shutdown).keep_alive(KeepAlive::new()))
 }
 
-async fn to_event(update: Update<rusqlite::Result<Snapshot>, Balance>) -> Result<Event, BoxError> {
-    Ok(match update {
-        Update::Event(balance) => Event::default().event("balance").json_data(balance)?,
-        Update::Reset(snapshot) => {
-            let all = tokio::task::spawn_blocking(|| bank::balances(&*snapshot?)).await??;
-            Event::default().event("balances").json_data(all)?
-        }
-    })
+/// Returns the changes after the last one that the client has received, if this member has them.
+async fn resume(member: &Member<Sqlite<Bank>>, headers: &HeaderMap) -> Option<Feed<Sqlite<Bank>>> {
+    let position = headers.get("last-event-id")?.to_str().ok()?.parse().ok()?;
+    member.feed(position).await.ok()
+}
+
+fn to_event(name: &str, position: FeedPosition, data: impl Serialize) -> Result<Event, BoxError> {
+    Ok(Event::default().event(name).id(position.to_string()).json_data(data)?)
 }

@@ -14,6 +14,9 @@ use crate::sqlite3;
 
 type Db = Sqlite<Bank>;
 
+/// The account with the largest balance.
+const RICH: i64 = i64::MAX - 1;
+
 fn open(id: i64, name: &str, balance: i64) -> Command {
     Command::Open { id, name: name.to_owned(), balance }
 }
@@ -41,7 +44,8 @@ fn hostile_commands_are_rejected_and_change_nothing() {
     bank.apply(&mut context, &open(1, "ann", 10)).unwrap();
     bank.apply(&mut context, &open(2, "bob", 0)).unwrap();
     for (command, expected) in [
-        (open(i64::MAX, "'); DROP TABLE account; --", i64::MAX), Ok(i64::MAX)),
+        (open(i64::MAX, "last", 0), Err(Overflow)),
+        (open(RICH, "'); DROP TABLE account; --", i64::MAX), Ok(i64::MAX)),
         (open(i64::MIN, "random()", 0), Ok(0)),
         (open(3, "", 0), Err(InvalidName)),
         (open(3, "ann\0", 0), Err(InvalidName)),
@@ -52,23 +56,23 @@ fn hostile_commands_are_rejected_and_change_nothing() {
         (Command::Deposit { account: 1, amount: i64::MAX }, Err(Overflow)),
         (Command::Deposit { account: 1, amount: i64::MIN }, Err(Constraint)),
         (Command::Deposit { account: 3, amount: 1 }, Err(NoAccount)),
-        (transfer(i64::MAX, 1, 2, 4), Ok(6)),
-        (transfer(i64::MAX, 1, 2, 4), Err(Duplicate)),
+        (transfer(9, 1, 2, 4), Ok(6)),
+        (transfer(9, 1, 2, 4), Err(Duplicate)),
         (transfer(1, 1, 2, 7), Err(Constraint)),
         (transfer(1, 1, 1, 1), Err(Constraint)),
         (transfer(1, 1, 2, i64::MIN), Err(Constraint)),
         (transfer(1, 3, 2, 1), Err(NoAccount)),
-        (transfer(1, 1, i64::MAX, 1), Err(Overflow)),
+        (transfer(1, 1, RICH, 1), Err(Overflow)),
         (hold(1, 1, 7), Err(Constraint)),
         (hold(1, 1, i64::MIN), Err(Overflow)),
-        (hold(1, i64::MAX, 5), Ok(i64::MAX - 5)),
-        (Command::Deposit { account: i64::MAX, amount: 1 }, Err(Overflow)),
+        (hold(1, RICH, 5), Ok(i64::MAX - 5)),
+        (Command::Deposit { account: RICH, amount: 1 }, Err(Overflow)),
         (Command::Release { hold: 1 }, Err(NoAccount)),
         (transfer(1, 1, 2, 6), Ok(0)),
     ] {
-        let before = bank.state_hash();
+        let before = rows(&bank);
         assert_eq!(bank.apply(&mut context, &command), expected, "{command:?}");
-        assert_eq!(bank.state_hash() == before, expected.is_err(), "{command:?}");
+        assert_eq!(rows(&bank) == before, expected.is_err(), "{command:?}");
     }
 }
 

@@ -153,6 +153,21 @@ fn events_are_streamed_until_a_graceful_shutdown() {
 }
 
 #[test]
+fn a_stream_of_events_resumes_at_another_member() {
+    let directory = tempdir().unwrap();
+    let members = start_with_account(directory.path());
+    let first = |member: usize, header: &str, field: &str| {
+        let mut lines = BufReader::new(members[member].send("GET /events", header, "")).lines();
+        lines.find_map(|line| Some(line.unwrap().strip_prefix(field)?.to_owned())).unwrap()
+    };
+    members[1].balances();
+    let resume = format!("Last-Event-ID: {}", first(1, "A: b", "id: "));
+    members[2].execute("deposit", &deposit());
+    assert_eq!(first(2, &resume, "data: "), r#"{"account":2,"balance":1}"#);
+    assert_eq!(first(2, "Last-Event-ID: 7", "data: "), r#"[{"account":2,"balance":1}]"#);
+}
+
+#[test]
 fn bad_requests_get_errors() {
     let directory = tempdir().unwrap();
     let members = start_with_account(directory.path());
