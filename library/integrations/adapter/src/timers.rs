@@ -88,11 +88,11 @@ impl<C: Codec + Clone> Timers<C> {
             let retry = timer.retry?;
             Some(((timer.deadline, identity(&timer.command)), retry))
         });
-        let retries: BTreeMap<_, _> = rejected.collect();
+        let pending: BTreeMap<_, _> = rejected.collect();
         for (deadline, command) in timers {
             let mut retry = None;
-            if !retries.is_empty() {
-                retry = retries.get(&(deadline, identity(&command))).copied();
+            if !pending.is_empty() {
+                retry = pending.get(&(deadline, identity(&command))).copied();
             }
             self.timers.push(Timer { deadline, command, retry });
         }

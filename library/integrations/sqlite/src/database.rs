@@ -190,11 +190,12 @@ impl<A: Application> Database for Sqlite<A> {
         let expected = self.hash;
         let view = self.views.clone();
         Ok(Box::new(move |out| {
-            let _view = view;
             if let Some(expected) = expected {
                 verify_copy(with_io_error(|| hash::scan(&snapshot))?, expected)?;
             }
-            with_io_error(|| dump(&snapshot, out))
+            let dumped = with_io_error(|| dump(&snapshot, out));
+            drop(view);
+            dumped
         }))
     }
 

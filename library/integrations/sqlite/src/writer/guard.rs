@@ -58,6 +58,8 @@ pub(super) struct Observed {
     pub(super) needs_no_foreign_keys: bool,
     /// Whether SQLite has rolled back the whole transaction.
     pub(super) has_rolled_back: bool,
+    /// Whether it has done so again, for a later statement that has tried to write.
+    pub(super) has_rolled_back_again: bool,
     /// Whether SQLite may have chosen a rowid at random, or may do so later.
     pub(super) exhausts_rowids: bool,
     /// The reason why a statement was refused last.
@@ -87,10 +89,17 @@ impl Guard {
         let state = guard.0.clone();
         connection.commit_hook(Some(move || lock(&state).scope != Scope::Adapter))?;
         let state = guard.0.clone();
-        connection.rollback_hook(Some(move || lock(&state).observed.has_rolled_back = true))?;
+        connection.rollback_hook(Some(move || {
+            let observed = &mut lock(&state).observed;
+            observed.has_rolled_back_again = observed.has_rolled_back;
+            observed.has_rolled_back = true;
+        }))?;
         let state = guard.0.clone();
         connection.update_hook(Some(move |action, _: &str, table: &str, rowid| {
             let mut state = lock(&state);
+            if state.observed.has_rolled_back {
+                return;
+            }
             let is_full = state.full_tables.contains(table);
             state.observed.exhausts_rowids |= match action {
                 Action::SQLITE_INSERT => is_full || rowid == i64::MAX,

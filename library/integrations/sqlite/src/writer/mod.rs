@@ -24,6 +24,8 @@ use crate::hash::{self, REJECTIONS, Tracker};
 
 /// The library level from which SQL is deterministic by construction.
 const STRICT_LEVEL: u8 = 2;
+const GONE_ON: &str =
+    "the command has not passed on the error with which SQLite has rolled it back";
 
 // The application shares the cache of statements, and must not find these there by accident.
 const BEGIN_WRITE: &str = "BEGIN IMMEDIATE -- tenure";
@@ -143,6 +145,9 @@ impl Writer {
             _ if observed.exhausts_rowids && self.strict.is_some() => {
                 Err(DataError::OutOfRange.into())
             }
+            _ if observed.has_rolled_back => {
+                Err(self.reason_of_rollback(result, &observed)?.into())
+            }
             Ok(output) => self.objection(&observed)?.map_or(Ok(output), |it| Err(it.into())),
             Err(Error::Rejected(rejection)) => Err(rejection),
             Err(Error::Sqlite(error)) => Err(self.classify(error, &observed)?.into()),
@@ -224,12 +229,27 @@ impl Writer {
         Ok(error.at_level(self.strict.is_some()))
     }
 
+    /// Returns the rejection of a command that has rolled back the transaction. Whatever it has
+    /// done after that has seen the state before its batch, so only the error itself may be passed
+    /// on.
+    fn reason_of_rollback<T, R>(
+        &self,
+        result: Result<T, Error<R>>,
+        observed: &Observed,
+    ) -> Fallible<DataError> {
+        let gone_on = DataError::invalid(GONE_ON);
+        let Err(Error::Sqlite(error)) = result else { return Ok(gone_on) };
+        let is_cause = error.sqlite_error_code() == Some(ErrorCode::ConstraintViolation)
+            && !observed.has_rolled_back_again
+            && self.connection.is_autocommit();
+        let error = self.classify(error, observed)?;
+        Ok(if is_cause { error } else { gone_on })
+    }
+
     /// Returns the reason to reject an entry that the application has completed without an error.
     fn objection(&self, observed: &Observed) -> Fallible<Option<DataError>> {
         match &self.strict {
-            _ if observed.has_rolled_back => {
-                Ok(Some(DataError::invalid("the command has gone on after a rollback")))
-            }
+            _ if observed.has_rolled_back => Ok(Some(DataError::invalid(GONE_ON))),
             Some(_) if observed.exhausts_rowids => Ok(Some(DataError::OutOfRange)),
             Some(strict) => strict.check(&self.connection, observed),
             None => Ok(None),

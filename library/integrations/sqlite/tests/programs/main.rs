@@ -109,25 +109,25 @@ fn content(db: &Connection) -> Vec<String> {
 /// Plain SQLite, in which each step is a transaction.
 struct Control {
     db: Connection,
-    /// Whether each table gets an empty delete trigger, as it has one in the adapter.
+    /// Whether each table gets empty triggers, in place of those for the adapter's hash.
     has_triggers: bool,
-    /// Whether a statement has failed only because of such a trigger.
-    was_pinned: bool,
 }
 
 impl Control {
     fn new(has_triggers: bool) -> Control {
         let db = Connection::open_in_memory().unwrap();
         db.execute_batch("PRAGMA foreign_keys = ON; PRAGMA recursive_triggers = ON").unwrap();
-        Control { db, has_triggers, was_pinned: false }
+        Control { db, has_triggers }
     }
 
     /// Returns the output of a step, or `None` if it fails.
     fn run(&mut self, step: &Step) -> Option<Vec<String>> {
         let db = &self.db;
         for table in ["t0", "t1", "t2"].iter().filter(|_| self.has_triggers) {
-            let trigger = format!("TRIGGER d{table} BEFORE DELETE ON {table} BEGIN SELECT 1; END");
-            let _ = db.execute_batch(&format!("CREATE TEMP {trigger}"));
+            for event in ["UPDATE", "DELETE"] {
+                let trigger = format!("TRIGGER {table}{event} BEFORE {event} ON {table}");
+                let _ = db.execute_batch(&format!("CREATE TEMP {trigger} BEGIN SELECT 1; END"));
+            }
         }
         let script = match step {
             Step::Command(script) => script,
@@ -136,11 +136,7 @@ impl Control {
         db.execute_batch("BEGIN").unwrap();
         let mut output = Vec::new();
         for statement in &script.statements {
-            let result = rows(db, statement).inspect_err(|error| {
-                let code = error.sqlite_error().map(|it| it.extended_code.get());
-                self.was_pinned |= code == Some(rusqlite::ffi::SQLITE_CONSTRAINT_PINNED);
-            });
-            match result {
+            match rows(db, statement) {
                 Ok(rows) => output.extend(rows),
                 Err(_) if script.goes_on && !db.is_autocommit() => output.push("failed".to_owned()),
                 Err(_) => {
@@ -213,7 +209,7 @@ impl Member {
         match written {
             // That is what a leader does with the trial of a migration.
             Err(error) if count == 0 => {
-                outputs.push(Err(DataError::Invalid((&*error.to_string()).into())))
+                outputs.push(Err(DataError::Invalid((&*error.to_string()).into())));
             }
             result => result.expect("the member does not stop"),
         }
@@ -251,8 +247,17 @@ fn run(path: &Path, steps: &[Step], max_batch: u64, percent: u64, random: &mut R
     member
 }
 
-/// Returns the numbers of the steps that have succeeded and failed.
-fn check(directory: &Path, steps: &[Step], generator: &mut Generator) -> [usize; 2] {
+#[derive(Default, Debug)]
+struct Totals {
+    programs: usize,
+    /// The programs whose results in plain SQLite are the adapter's only if the tables have
+    /// triggers.
+    changed_by_triggers: usize,
+    successful_steps: usize,
+    failed_steps: usize,
+}
+
+fn check(directory: &Path, steps: &[Step], generator: &mut Generator, totals: &mut Totals) {
     let random = &mut generator.random;
     let members = [("a", 1, 0), ("b", 30, 0), ("c", 8, 30)].map(|(name, max_batch, percent)| {
         run(&directory.join(name), steps, max_batch, percent, random)
@@ -270,13 +275,15 @@ fn check(directory: &Path, steps: &[Step], generator: &mut Generator) -> [usize;
     if generator.is_deterministic
         && let Some(difference) = Control::new(false).difference(steps, &first.outputs, &expected)
     {
-        // The README lists the one kind of statement that SQLite rejects for a delete trigger.
-        let mut control = Control::new(true);
-        assert_eq!(control.difference(steps, &first.outputs, &expected), None, "{difference}");
-        assert!(control.was_pinned, "{difference}");
+        // The README says how the presence of triggers changes a few statements.
+        let with_triggers = Control::new(true).difference(steps, &first.outputs, &expected);
+        assert_eq!(with_triggers, None, "without triggers: {difference}");
+        totals.changed_by_triggers += 1;
     }
     let succeeded = first.outputs.iter().filter(|output| output.is_ok()).count();
-    [succeeded, steps.len() - succeeded]
+    totals.programs += 1;
+    totals.successful_steps += succeeded;
+    totals.failed_steps += steps.len() - succeeded;
 }
 
 #[test]
@@ -284,17 +291,16 @@ fn members_agree_with_each_other_and_with_plain_sqlite() {
     let seeds = env::var("PROGRAMS").unwrap_or("0..100".to_owned());
     let (from, to) = seeds.split_once("..").expect("PROGRAMS is FROM..TO");
     let root = tempfile::tempdir().unwrap();
-    let mut totals = [0; 2];
+    let mut totals = Totals::default();
     let mut failed = Vec::new();
     for seed in from.parse().unwrap()..to.parse::<u64>().unwrap() {
         let directory = root.path().join(seed.to_string());
         fs::create_dir(&directory).unwrap();
         let mut generator = Generator::new(seed);
         let steps = generator.program();
-        let check = std::panic::AssertUnwindSafe(|| check(&directory, &steps, &mut generator));
-        if let Ok(counts) = std::panic::catch_unwind(check) {
-            totals = [totals[0] + counts[0], totals[1] + counts[1]];
-        } else {
+        let check =
+            std::panic::AssertUnwindSafe(|| check(&directory, &steps, &mut generator, &mut totals));
+        if std::panic::catch_unwind(check).is_err() {
             println!("seed {seed} has failed, with these steps:");
             steps.iter().enumerate().for_each(|(position, step)| println!("{position}: {step:?}"));
             failed.push(seed);
@@ -302,6 +308,7 @@ fn members_agree_with_each_other_and_with_plain_sqlite() {
         fs::remove_dir_all(directory).unwrap();
     }
     assert_eq!(failed, [0; 0]);
-    println!("{} steps have succeeded, and {} have failed", totals[0], totals[1]);
-    assert!(totals.iter().all(|&count| count > 0));
+    println!("{totals:?}");
+    assert!(totals.successful_steps > 0 && totals.failed_steps > 0);
+    assert!(totals.changed_by_triggers <= totals.programs.div_ceil(100));
 }

@@ -1,6 +1,9 @@
 //! A simulated cluster with real database files, and an application whose commands are SQL.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -10,6 +13,7 @@ use tenure_sqlite::rusqlite::types::Value;
 use tenure_sqlite::rusqlite::{self, Batch, Connection};
 use tenure_sqlite::{Application, DataError, Error, Query, Sqlite};
 
+type End = Pin<Box<dyn Future<Output = ()>>>;
 pub(crate) type Output = Result<Vec<String>, DataError>;
 
 /// An application whose commands are SQL, and return their rows.
@@ -57,12 +61,19 @@ pub(crate) struct Cluster {
     pub(crate) simulated: testing::Cluster,
     directory: TempDir,
     size: u8,
+    /// The end of each member's latest process.
+    ends: RefCell<BTreeMap<u8, End>>,
 }
 
 impl Cluster {
     pub(crate) fn new(size: u8) -> Cluster {
         let directory = TempDir::new().unwrap();
-        Cluster { simulated: testing::Cluster::new(size.into(), size), directory, size }
+        Cluster {
+            simulated: testing::Cluster::new(size.into(), size),
+            directory,
+            size,
+            ends: RefCell::default(),
+        }
     }
 
     pub(crate) fn path(&self, number: u8) -> PathBuf {
@@ -75,8 +86,16 @@ impl Cluster {
         number: u8,
     ) -> Result<Member<Sqlite<A>>, StartError> {
         let options = self.simulated.options(number).replace_if_lost(true);
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        Member::start(options, Sqlite::open(self.path(number)).unwrap()).await
+        // The tasks of a killed process can still write to a real file.
+        let end = self.ends.borrow_mut().remove(&number);
+        if let Some(end) = end {
+            end.await;
+        }
+        let member = Member::start(options, Sqlite::open(self.path(number)).unwrap()).await?;
+        let process = member.clone();
+        let end = async move { drop(process.stop(None).await) };
+        self.ends.borrow_mut().insert(number, Box::pin(end));
+        Ok(member)
     }
 
     pub(crate) async fn start_all<A: Application>(&self) -> Vec<Member<Sqlite<A>>> {

@@ -1,7 +1,8 @@
 //! Tests that an error which follows from a command and the data rejects that command alone.
 
 use tenure_runtime::{Batch, Context, Database, Receipt};
-use tenure_sqlite::{DataError, Sqlite};
+use tenure_sqlite::rusqlite::Connection;
+use tenure_sqlite::{Application, DataError, Error, Sqlite};
 
 use crate::cluster::{Cluster, Output, Sql, execute, query, rows};
 
@@ -72,4 +73,43 @@ fn a_command_has_the_result_that_it_would_have_alone_in_its_batch() {
     assert_eq!(outputs, [None, Some(DataError::ForeignKey), None, None, Some(closed), None]);
     let stored = rows(&database.snapshot().unwrap(), "SELECT * FROM parent; SELECT * FROM child");
     assert_eq!(stored.unwrap(), ["1,a", "2,b", "3,c", "3", "2"]);
+}
+
+/// An application that ignores the error of its statement, and rejects with the rows of `log`.
+struct Stubborn;
+
+impl Application for Stubborn {
+    type Command = String;
+    type Output = ();
+    type Rejection = DataError;
+    type Event = ();
+    const SCHEMA: &str = "CREATE TABLE log (n UNIQUE)";
+
+    fn apply(db: &Connection, _: &mut Context, sql: &String) -> Result<(), Error<DataError>> {
+        db.execute_batch(sql).or_else(|_| {
+            let log = rows(db, "SELECT * FROM log")?.concat();
+            Err(Error::Rejected(DataError::Raised(log.as_str().into())))
+        })
+    }
+}
+
+#[test]
+fn a_command_that_goes_on_after_a_rollback_cannot_tell_its_batch() {
+    let commands = ["INSERT INTO log VALUES (1)", "INSERT OR ROLLBACK INTO log VALUES (1)"];
+    let [alone, together] = [1, 2].map(|size| {
+        let directory = tempfile::tempdir().unwrap();
+        let mut database = Sqlite::<Stubborn>::open(directory.path().join("db")).unwrap();
+        let mut outputs = Vec::<Result<(), DataError>>::new();
+        for batch in commands.chunks(size) {
+            let batch = Batch::new(|transaction| {
+                for sql in batch {
+                    outputs.push(transaction.apply(&mut Context::default(), &(*sql).to_owned())?);
+                }
+                Ok(Receipt::new(outputs.len() as u64, Vec::new(), 0))
+            });
+            database.write(batch).unwrap();
+        }
+        outputs
+    });
+    assert_eq!(alone, together);
 }
