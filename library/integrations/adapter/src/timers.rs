@@ -84,16 +84,17 @@ impl<C: Codec + Clone> Timers<C> {
 
     /// Takes the earliest timers after a transaction.
     pub fn replace(&mut self, timers: Vec<(Deadline, C)>) {
-        let rejected = self.timers.drain(..).filter_map(|timer| {
+        let postponed = self.timers.drain(..).filter_map(|timer| {
             let retry = timer.retry?;
             Some(((timer.deadline, identity(&timer.command)), retry))
         });
-        let pending: BTreeMap<_, _> = rejected.collect();
+        let postponed: BTreeMap<_, _> = postponed.collect();
         for (deadline, command) in timers {
-            let mut retry = None;
-            if !pending.is_empty() {
-                retry = pending.get(&(deadline, identity(&command))).copied();
-            }
+            let retry = if postponed.is_empty() {
+                None
+            } else {
+                postponed.get(&(deadline, identity(&command))).copied()
+            };
             self.timers.push(Timer { deadline, command, retry });
         }
         self.next = [false, true].map(|is_wall| {

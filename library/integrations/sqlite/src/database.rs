@@ -64,7 +64,7 @@ impl<A: Application> Sqlite<A> {
             enable_wal(&connection)?;
             create::<A>(&connector)?;
         }
-        let mut writer = Writer::new(connection)?;
+        let mut writer = Writer::new(connection, connector.clone())?;
         let mut timers = Timers::default();
         timers.replace(writer.timers::<A>(timers.limit())?);
         Ok(Sqlite {
@@ -300,7 +300,7 @@ impl<A: Application> Transaction<Sqlite<A>> for Open<'_, A> {
 
     fn state_hash(&self) -> io::Result<Option<u64>> {
         let mut writer = self.writer.borrow_mut();
-        writer.update_hash().map_err(io::Error::other)?;
+        with_io_error(|| writer.update_hash())?;
         Ok(writer.hash())
     }
 

@@ -137,6 +137,10 @@ impl DataError {
             (_, ffi::SQLITE_CONSTRAINT_FOREIGNKEY) => DataError::ForeignKey,
             (_, ffi::SQLITE_CONSTRAINT_TRIGGER) => DataError::Raised(message.into()),
             (ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch, _) => DataError::Constraint,
+            // An FTS table with external content reports this for rows that it has not indexed.
+            (_, ffi::SQLITE_CORRUPT_VTAB) => {
+                DataError::invalid("the index of a virtual table does not match its content")
+            }
             (ErrorCode::TooBig, _) => DataError::OutOfRange,
             // Without a shared cache, only a statement of the same command can lock a table.
             (_, ffi::SQLITE_ERROR | ffi::SQLITE_LOCKED)

@@ -146,6 +146,11 @@ fn the_hash_follows_every_kind_of_change() {
         "CREATE TABLE later AS SELECT 1 AS one",
         "INSERT INTO later VALUES (2)",
         "DROP TABLE wide",
+        "INSERT INTO words VALUES ('three'), ('four'); INSERT INTO boxes VALUES (2, 0, 1)",
+        "UPDATE words SET body = 'five' WHERE body = 'four'; DELETE FROM boxes WHERE id = 1",
+        "CREATE VIRTUAL TABLE bare USING fts5 (body, content = '')",
+        "INSERT INTO bare VALUES ('a'), ('b c')",
+        "INSERT INTO bare (bare) VALUES ('delete-all'); INSERT INTO bare VALUES ('d e f')",
     ] {
         write(&mut database, change);
         let rejected = "INSERT INTO keyed VALUES ('y', 90); INSERT INTO keyed VALUES ('z', 90)";

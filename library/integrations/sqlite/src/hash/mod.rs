@@ -5,10 +5,11 @@
 //! members.
 
 mod blobs;
+mod shadows;
 mod tracker;
 
-use rusqlite::Connection;
 use rusqlite::types::ValueRef;
+use rusqlite::{Connection, OptionalExtension, Row};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub(crate) use self::tracker::Tracker;
@@ -18,19 +19,24 @@ use crate::connection::{Fallible, exists, quote, strings};
 /// level 2 on, where the state hash includes that sum and the virtual tables.
 pub(crate) const REJECTIONS: &str = "tenure_rejections";
 
+/// The number of noted rows, of up to 100 bytes each, beyond which all rows are read instead.
+const MAX_NOTED_ROWS: usize = 1 << 20;
+
 /// A table whose rows are hashed.
 struct Table {
     name: String,
     /// The quoted names of the columns that count.
     columns: Vec<String>,
+    /// Whether the table belongs to a virtual one.
+    is_shadow: bool,
 }
 
 impl Table {
     fn all(connection: &Connection) -> Fallible<Vec<Table>> {
         let tables = "SELECT name, type = 'shadow' FROM pragma_table_list WHERE schema = 'main'
             AND substr(name, 1, 7) NOT IN ('sqlite_', 'tenure_')
-            AND (type = 'table' OR ? AND type = 'shadow' AND (name GLOB '*_content'
-                OR name GLOB '*_docsize' OR name GLOB '*_config' OR name GLOB '*_rowid'))";
+            AND (type = 'table' OR ? AND type = 'shadow' AND NOT wr
+                AND (name GLOB '*_content' OR name GLOB '*_docsize' OR name GLOB '*_rowid'))";
         let columns = "SELECT name FROM pragma_table_xinfo(?)
             WHERE hidden = 0 AND NOT (? AND name = 'nodeno')";
         let mut select = connection.prepare(tables)?;
@@ -38,7 +44,8 @@ impl Table {
         let table = |row: rusqlite::Result<(String, bool)>| {
             let (name, is_shadow) = row?;
             let columns = strings(connection, columns, (&name, is_shadow))?;
-            Ok(Table { name, columns: columns.iter().map(|column| quote(column)).collect() })
+            let columns = columns.iter().map(|column| quote(column)).collect();
+            Ok(Table { name, columns, is_shadow })
         };
         rows.map(table).collect()
     }
@@ -48,15 +55,34 @@ impl Table {
         xxh3_64(self.name.as_bytes()) >> 1
     }
 
-    /// Reads all rows, and returns the sum of their hashes.
-    fn scan(&self, connection: &Connection) -> rusqlite::Result<u64> {
-        let sql = format!("SELECT {} FROM main.{}", self.columns.join(", "), quote(&self.name));
-        let mut select = connection.prepare(&sql)?;
-        let mut rows = select.query([])?;
+    /// The query for the columns that count.
+    fn select(&self) -> String {
+        format!("SELECT {} FROM main.{}", self.columns.join(", "), quote(&self.name))
+    }
+
+    /// Returns the hash of a row from [`Self::select`].
+    fn hash_of(&self, row: &Row<'_>) -> u64 {
+        let values = (0..self.columns.len()).map(|column| row.get_ref_unwrap(column));
+        values.fold(self.seed(), add_value)
+    }
+
+    fn hash_of_rowid(&self, connection: &Connection, rowid: i64) -> rusqlite::Result<Option<u64>> {
+        let mut select = connection.prepare_cached(&(self.select() + " WHERE _rowid_ = ?"))?;
+        select.query_row([rowid], |row| Ok(self.hash_of(row))).optional()
+    }
+
+    /// Reads all rows of `tables`, and returns the sum of their hashes.
+    fn scan_all<'a>(
+        tables: impl IntoIterator<Item = &'a Table>,
+        connection: &Connection,
+    ) -> rusqlite::Result<u64> {
         let mut sum = 0_u64;
-        while let Some(row) = rows.next()? {
-            let values = (0..self.columns.len()).map(|column| row.get_ref_unwrap(column));
-            sum = sum.wrapping_add(values.fold(self.seed(), add_value));
+        for table in tables {
+            let mut select = connection.prepare(&table.select())?;
+            let mut rows = select.query([])?;
+            while let Some(row) = rows.next()? {
+                sum = sum.wrapping_add(table.hash_of(row));
+            }
         }
         Ok(sum)
     }
@@ -64,11 +90,8 @@ impl Table {
 
 /// Reads all rows, and returns the state hash.
 pub(crate) fn scan(connection: &Connection) -> Fallible<u64> {
-    let mut sum = rejections(connection)?.unwrap_or(0);
-    for table in Table::all(connection)? {
-        sum = sum.wrapping_add(table.scan(connection)?);
-    }
-    Ok(sum)
+    let rows = Table::scan_all(&Table::all(connection)?, connection)?;
+    Ok(rows.wrapping_add(rejections(connection)?.unwrap_or(0)))
 }
 
 fn has_rejections(connection: &Connection) -> rusqlite::Result<bool> {

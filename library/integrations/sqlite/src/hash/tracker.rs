@@ -12,20 +12,24 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params_from_iter};
 
-use super::{Table, add_value, blobs};
-use crate::connection::{Fallible, lock, quote, strings};
+use super::shadows::Shadows;
+use super::{MAX_NOTED_ROWS, Table, add_value, blobs};
+use crate::connection::{Connector, Fallible, lock, quote, strings};
 
 /// The number of columns in one call of a function. SQLite allows 127 arguments.
 const COLUMNS_PER_CALL: usize = 100;
-/// The number of noted rows, of about 100 bytes each, beyond which all rows are read instead.
-const MAX_NOTED_ROWS: usize = 1 << 20;
+/// SQLite's limit on the columns of a query.
+const MAX_RESULT_COLUMNS: usize = 2000;
 
 /// The hash of the rows that one connection sees.
 pub(crate) struct Tracker {
     tables: Vec<Tracked>,
     noted: Arc<Mutex<Noted>>,
-    /// The sum of the rows' hashes before the noted changes.
+    /// The sum of the hashes of the rows of `tables` before the noted changes, and at the last
+    /// commit.
     sum: u64,
+    committed_sum: u64,
+    shadows: Shadows,
 }
 
 struct Tracked {
@@ -63,7 +67,10 @@ struct KeyColumn {
 
 impl Tracker {
     /// Creates a tracker that knows no table yet: see [`Self::restart`].
-    pub(crate) fn new(connection: &mut Connection) -> rusqlite::Result<Tracker> {
+    pub(crate) fn new(
+        connection: &mut Connection,
+        connector: Arc<Connector>,
+    ) -> rusqlite::Result<Tracker> {
         let noted = Arc::<Mutex<Noted>>::default();
         let flags = FunctionFlags::SQLITE_INNOCUOUS;
         connection.create_scalar_function("tenure_hash_values", -1, flags, |call| {
@@ -77,13 +84,26 @@ impl Tracker {
         blobs::watch(connection, move || lock(&shared).forget())?;
         // Without recursive triggers, the rows that `REPLACE` deletes fire no trigger.
         connection.execute_batch("PRAGMA recursive_triggers = ON")?;
-        Ok(Tracker { tables: Vec::new(), noted, sum: 0 })
+        Ok(Tracker {
+            tables: Vec::new(),
+            noted,
+            sum: 0,
+            committed_sum: 0,
+            shadows: Shadows::new(connector),
+        })
+    }
+
+    /// Returns the function that the update hook must call with each table and rowid.
+    pub(crate) fn observer(&self) -> impl Fn(&str, i64) + Send + 'static {
+        self.shadows.observer()
     }
 
     /// Follows the current schema. The next call of [`Self::hash`] reads all rows.
     pub(crate) fn restart(&mut self, connection: &Connection) -> Fallible<()> {
         self.stop(connection)?;
-        for table in Table::all(connection)? {
+        let (shadows, tables) = Table::all(connection)?.into_iter().partition(|it| it.is_shadow);
+        self.shadows.restart(shadows);
+        for table in tables {
             self.tables.push(track(connection, table, self.tables.len())?);
         }
         Ok(())
@@ -102,25 +122,29 @@ impl Tracker {
     }
 
     /// Returns the sum of the rows' hashes. No savepoint may be open.
-    pub(crate) fn hash(&mut self, connection: &Connection) -> rusqlite::Result<u64> {
+    pub(crate) fn hash(&mut self, connection: &Connection) -> Fallible<u64> {
         let Noted { rows, is_unknown } = std::mem::take(&mut *lock(&self.noted));
         if is_unknown {
-            self.sum = 0;
-            for Tracked { table, .. } in &self.tables {
-                self.sum = self.sum.wrapping_add(table.scan(connection)?);
-            }
+            self.sum = Table::scan_all(self.tables.iter().map(|it| &it.table), connection)?;
+            self.shadows.forget();
         }
         for ((number, key), former) in rows {
             let current = self.tables[number].hash_of(connection, &key)?;
             self.sum = self.sum.wrapping_sub(former).wrapping_add(current);
         }
-        Ok(self.sum)
+        Ok(self.sum.wrapping_add(self.shadows.hash(connection)?))
     }
 
-    /// Returns to a `sum` from [`Self::hash`], after a rollback to that state of the same schema.
-    pub(crate) fn rewind(&mut self, sum: u64) {
+    /// Takes note that the state of the last [`Self::hash`] is committed.
+    pub(crate) fn on_commit(&mut self) {
+        self.committed_sum = self.sum;
+        self.shadows.on_commit();
+    }
+
+    /// Returns to the last commit, after a rollback. If that has changed the schema, restart too.
+    pub(crate) fn on_rollback(&mut self) {
         *lock(&self.noted) = Noted::default();
-        self.sum = sum;
+        self.sum = self.committed_sum;
     }
 }
 
@@ -186,9 +210,12 @@ impl KeyPart {
     }
 }
 
-/// Creates the triggers of a table.
+/// Creates the triggers of a table. Without a usable key, each change has all rows read again.
 fn track(connection: &Connection, table: Table, number: usize) -> Fallible<Tracked> {
-    let (key, has_rowid) = key_of(connection, &table.name)?;
+    let (mut key, has_rowid) = key_of(connection, &table.name)?;
+    if key.len() > COLUMNS_PER_CALL || key.len() + table.columns.len() > MAX_RESULT_COLUMNS {
+        key.clear();
+    }
     let target = format!("main.{}", quote(&table.name));
     let each = |term: &dyn Fn(&KeyColumn) -> String, separator: &str| {
         key.iter().map(term).collect::<Vec<_>>().join(separator)
@@ -229,7 +256,7 @@ fn track(connection: &Connection, table: Table, number: usize) -> Fallible<Track
 }
 
 /// Returns the key that finds a row of a table, and whether that is the rowid. The key is empty if
-/// columns have taken all three names of the rowid, or it is too wide for a function.
+/// columns have taken all three names of the rowid.
 fn key_of(connection: &Connection, table: &str) -> Fallible<(Vec<KeyColumn>, bool)> {
     let has_rowid = "SELECT NOT wr FROM pragma_table_list(?) WHERE schema = 'main'";
     let has_rowid = connection.query_row(has_rowid, [table], |row| row.get(0))?;
@@ -244,8 +271,7 @@ fn key_of(connection: &Connection, table: &str) -> Fallible<(Vec<KeyColumn>, boo
         let (name, collation): (String, String) = row.try_into()?;
         Ok(KeyColumn { name: quote(&name), collation: format!("COLLATE {}", quote(&collation)) })
     })?;
-    let key: Vec<_> = key.collect::<Result<_, _>>()?;
-    Ok((if key.len() <= COLUMNS_PER_CALL { key } else { Vec::new() }, has_rowid))
+    Ok((key.collect::<Result<_, _>>()?, has_rowid))
 }
 
 /// Returns the SQL for the hash of `row`.

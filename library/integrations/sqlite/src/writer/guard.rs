@@ -30,6 +30,9 @@ const PRAGMAS: [&str; 14] = [
 const INTERNAL_PRAGMAS: [&str; 2] = ["data_version", "page_size"];
 /// The virtual tables that show a member's own pages and statements.
 const LOCAL_TABLES: [&str; 4] = ["dbstat", "sqlite_dbpage", "sqlite_stmt", "bytecode"];
+/// The tables with the schema, and their columns that differ between members, and so read as NULL.
+const SCHEMA_TABLES: [&str; 2] = ["sqlite_master", "sqlite_temp_master"];
+const LOCAL_COLUMNS: [&str; 2] = ["rootpage", "rowid"];
 
 /// The code that is using the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -75,13 +78,19 @@ pub(super) struct State {
     pub(super) full_tables: BTreeSet<String>,
     /// The tables that foreign keys refer to, in lower case.
     pub(super) parent_tables: BTreeSet<String>,
+    /// Whether the last action was SQLite's own update of the schema table.
+    updates_schema_table: bool,
 }
 
 /// The hooks of the writing connection.
 pub(super) struct Guard(Arc<Mutex<State>>);
 
 impl Guard {
-    pub(super) fn install(connection: &mut Connection) -> rusqlite::Result<Guard> {
+    /// Sets the hooks. `on_change` gets the table and the rowid of each row that changes.
+    pub(super) fn install(
+        connection: &mut Connection,
+        on_change: impl Fn(&str, i64) + Send + 'static,
+    ) -> rusqlite::Result<Guard> {
         let guard = Guard(Arc::default());
         let state = guard.0.clone();
         connection.authorizer(Some(move |it: AuthContext<'_>| lock(&state).authorize(it)))?;
@@ -96,6 +105,7 @@ impl Guard {
         }))?;
         let state = guard.0.clone();
         connection.update_hook(Some(move |action, _: &str, table: &str, rowid| {
+            on_change(table, rowid);
             let mut state = lock(&state);
             if state.observed.has_rolled_back {
                 return;
@@ -130,8 +140,17 @@ impl Guard {
 impl State {
     fn authorize(&mut self, context: AuthContext<'_>) -> Authorization {
         self.observe(context.action);
+        let is_update = matches!(context.action, AuthAction::Update { table_name, .. } if is_among(table_name, &SCHEMA_TABLES));
+        let is_internal = std::mem::replace(&mut self.updates_schema_table, is_update);
         if matches!(self.scope, Scope::Adapter | Scope::Lenient) {
             return Authorization::Allow;
+        }
+        if let AuthAction::Read { table_name, column_name } = context.action
+            && is_among(table_name, &SCHEMA_TABLES)
+            && is_among(column_name, &LOCAL_COLUMNS)
+            && !is_internal
+        {
+            return Authorization::Ignore;
         }
         self.judge(context).unwrap_or_else(|why| {
             self.observed.refusal = Some(why);

@@ -9,6 +9,8 @@ mod guard;
 mod migration;
 mod strict;
 
+use std::sync::Arc;
+
 use rusqlite::{Connection, ErrorCode};
 use tenure_adapter::Deadline;
 use tenure_runtime::Context;
@@ -18,7 +20,7 @@ pub(crate) use self::functions::Functions;
 use self::guard::{Guard, Observed, Scope};
 use self::strict::Strict;
 use crate::application::Application;
-use crate::connection::{Fallible, execute, exists};
+use crate::connection::{Connector, Fallible, execute, exists};
 use crate::error::{DataError, Error};
 use crate::hash::{self, REJECTIONS, Tracker};
 
@@ -68,12 +70,13 @@ pub(crate) struct Applied<A: Application> {
 
 impl Writer {
     /// Takes over a connection, and reads all rows. Writes nothing to the database.
-    pub(crate) fn new(mut connection: Connection) -> Fallible<Writer> {
+    pub(crate) fn new(mut connection: Connection, connector: Arc<Connector>) -> Fallible<Writer> {
         Strict::create_tables(&connection)?;
         let sums = Sums { rows: 0, rejections: hash::rejections(&connection)? };
+        let tracker = Tracker::new(&mut connection, connector)?;
         let mut writer = Writer {
-            guard: Guard::install(&mut connection)?,
-            tracker: Tracker::new(&mut connection)?,
+            guard: Guard::install(&mut connection, tracker.observer())?,
+            tracker,
             connection,
             strict: None,
             sums,
@@ -84,6 +87,7 @@ impl Writer {
         writer.read_schema()?;
         writer.update_hash()?;
         writer.committed = writer.sums;
+        writer.tracker.on_commit();
         Ok(writer)
     }
 
@@ -102,6 +106,7 @@ impl Writer {
         }
         execute(&self.connection, COMMIT, [])?;
         self.committed = self.sums;
+        self.tracker.on_commit();
         Ok(())
     }
 
@@ -113,7 +118,7 @@ impl Writer {
     }
 
     /// Brings the state hash up to date with the open transaction.
-    pub(crate) fn update_hash(&mut self) -> rusqlite::Result<()> {
+    pub(crate) fn update_hash(&mut self) -> Fallible<()> {
         self.sums.rows = self.tracker.hash(&self.connection)?;
         Ok(())
     }
@@ -182,8 +187,9 @@ impl Writer {
         }
         self.clean_up(&observed)?;
         timers.or_else(|error| {
-            let error = self.classify(error, &observed)?;
-            tracing::error!(%error, "no timer fires, because `timers` has failed");
+            let text = error.to_string();
+            self.classify(error, &observed)?;
+            tracing::error!(error = text, "no timer fires, because `timers` has failed");
             Ok(Vec::new())
         })
     }
@@ -278,7 +284,7 @@ impl Writer {
             execute(&self.connection, ROLLBACK, [])?;
         }
         execute(&self.connection, BEGIN_WRITE, [])?;
-        self.tracker.rewind(self.committed.rows);
+        self.tracker.on_rollback();
         if self.committed.rejections.is_none() && self.sums.rejections.is_some() {
             self.create_rejections()?;
         }
@@ -304,5 +310,14 @@ impl Writer {
             strict.read_schema(&self.connection, &self.guard)?;
         }
         self.tracker.restart(&self.connection)
+    }
+}
+
+impl Drop for Writer {
+    /// A panic leaves the transaction open. If closing the connection rolled it back, SQLite would
+    /// call a hook that rusqlite has freed by then.
+    fn drop(&mut self) {
+        self.abandon();
+        let _ = self.connection.rollback_hook(None::<fn()>);
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use rusqlite::config::DbConfig;
 use rusqlite::{Connection, StatementStatus};
 use tenure_runtime::Context;
 
@@ -14,6 +15,9 @@ use crate::error::DataError;
 const TEMPORARY_OBJECTS: &str =
     "SELECT 'DROP ' || type || ' IF EXISTS temp.' || format('\"%w\"', name)
     FROM sqlite_temp_schema WHERE name NOT GLOB 'tenure_*' AND name NOT GLOB 'sqlite_*'";
+/// The tables that no snapshot could copy, because a query returns at most 2,000 columns.
+const TOO_WIDE_TABLES: &str =
+    "SELECT 1 FROM pragma_table_list WHERE type = 'table' AND NOT wr AND ncol >= 2000";
 
 /// The state of these rules on one connection.
 pub(super) struct Strict {
@@ -42,6 +46,8 @@ impl Strict {
 
     /// Puts the rules in force for good. Call [`Self::read_schema`] next.
     pub(super) fn install(connection: &Connection) -> Fallible<Strict> {
+        // A write to a shadow table could corrupt its virtual table, which stops a member.
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
         Ok(Strict {
             functions: Functions::install(connection)?,
             configured: strings(connection, TEMPORARY_OBJECTS, [])?,
@@ -92,6 +98,9 @@ impl Strict {
         }
         if self.watches_sequences && has_full_sequence(connection)? {
             return Ok(Some(DataError::OutOfRange));
+        }
+        if observed.changes_schema && exists(connection, TOO_WIDE_TABLES)? {
+            return Ok(Some(DataError::invalid("a table with a rowid has at most 1,999 columns")));
         }
         // SQLite refuses the current time in an index or a generated column, where it would go
         // stale. A replaced function cannot tell who calls it.

@@ -181,7 +181,10 @@ impl Generator {
             62..70 => format!("DELETE FROM {table} WHERE id = {id}"),
             70..72 => format!("DELETE FROM {table}"),
             72..76 => format!("REPLACE INTO words (rowid, k, v) VALUES ({id}, {k}, 'one ' || {v})"),
-            76..78 => format!("DELETE FROM words WHERE rowid = {id}"),
+            76 => format!("DELETE FROM words WHERE rowid <= {id}"),
+            77 => format!(
+                "INSERT OR IGNORE INTO words (rowid, k) VALUES ({id}, 'one'), ({other}, 'one')"
+            ),
             78..80 => "SELECT rowid, k FROM words WHERE words MATCH 'one'".to_owned(),
             80..82 => format!("REPLACE INTO boxes VALUES ({id}, {other}, 4)"),
             82..86 => format!("SELECT *, {v} FROM {table}"),

@@ -103,6 +103,7 @@ fn content(db: &Connection) -> Vec<String> {
             with_rowid.or_else(|_| rows(db, &format!("SELECT * FROM {table}"))).unwrap_or_default(),
         );
     }
+    lines.extend(rows(db, "SELECT rowid FROM words WHERE words MATCH 'one'").unwrap_or_default());
     lines
 }
 

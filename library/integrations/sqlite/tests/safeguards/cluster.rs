@@ -16,6 +16,9 @@ use tenure_sqlite::{Application, DataError, Error, Query, Sqlite};
 type End = Pin<Box<dyn Future<Output = ()>>>;
 pub(crate) type Output = Result<Vec<String>, DataError>;
 
+/// The result for which a command panics.
+pub(crate) const PANIC: &str = "panic";
+
 /// An application whose commands are SQL, and return their rows.
 pub(crate) struct Sql;
 
@@ -31,7 +34,9 @@ impl Application for Sql {
         _: &mut Context,
         sql: &String,
     ) -> Result<Vec<String>, Error<DataError>> {
-        Ok(rows(db, sql)?)
+        let rows = rows(db, sql)?;
+        assert_ne!(rows, [PANIC]);
+        Ok(rows)
     }
 }
 

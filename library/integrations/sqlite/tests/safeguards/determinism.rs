@@ -59,6 +59,11 @@ async fn what_differs_between_members_is_rejected() {
         assert!(matches!(output, Err(DataError::Invalid(_))), "{sql}: {output:?}");
     }
     execute(&member, "CREATE TABLE t (v); INSERT INTO t VALUES (1), (2)").await.unwrap();
+    execute(&member, "CREATE VIRTUAL TABLE words USING fts5 (v)").await.unwrap();
+    execute(&member, "DELETE FROM words_data").await.unwrap_err();
+    let pages =
+        "CREATE TABLE u (v); DROP TABLE u; SELECT DISTINCT rootpage, rowid FROM sqlite_schema";
+    assert_eq!(execute(&member, pages).await.unwrap(), ["Null,Null"]);
     let left_over = execute(&member, "SELECT last_insert_rowid(), changes()").await;
     assert_eq!(left_over.unwrap(), ["0,0"]);
     let last = "INSERT INTO t (rowid) VALUES (9223372036854775807)";

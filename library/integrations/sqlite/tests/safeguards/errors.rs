@@ -1,13 +1,14 @@
 //! Tests that an error which follows from a command and the data rejects that command alone.
 
-use tenure_runtime::{Batch, Context, Database, Receipt};
+use tenure_runtime::{Batch, Context, Database, Member, Receipt};
 use tenure_sqlite::rusqlite::Connection;
 use tenure_sqlite::{Application, DataError, Error, Sqlite};
 
-use crate::cluster::{Cluster, Output, Sql, execute, query, rows};
+use crate::cluster::{Cluster, Output, PANIC, Sql, execute, query, rows};
 
 const SCHEMA: &str = "CREATE TABLE log (n);
     CREATE VIRTUAL TABLE words USING fts5 (body); INSERT INTO words VALUES ('a');
+    CREATE VIRTUAL TABLE external USING fts5 (n, content = log);
     CREATE TABLE chain (id INTEGER PRIMARY KEY, parent REFERENCES chain ON DELETE CASCADE);
     WITH RECURSIVE n(id) AS (SELECT 1 UNION SELECT id + 1 FROM n LIMIT 1100)
         INSERT INTO chain SELECT id, nullif(id - 1, 0) FROM n;
@@ -26,6 +27,7 @@ async fn no_statement_stops_a_member() {
         ("SELECT * FROM words WHERE body MATCH 'o''brien'", "syntax error"),
         ("SELECT 'a' LIKE printf('%.50001c', '%')", "too complex"),
         ("DELETE FROM chain WHERE id = 1", "too deep"),
+        ("INSERT INTO external (external, rowid, n) VALUES ('delete', 1, 1)", "does not match"),
         ("SELECT json('{')", "malformed JSON"),
         ("SELECT abs(-9223372036854775807 - 1)", "overflow"),
         ("SELECT zeroblob(2000000000)", "out of range"),
@@ -44,6 +46,9 @@ async fn no_statement_stops_a_member() {
         let error = execute(&members[1], &command).await.unwrap_err().to_string();
         assert!(error.contains(message), "{sql}: {error}");
     }
+    let columns: Vec<_> = (0..2000).map(|number| format!("c{number}")).collect();
+    let wide = format!("CREATE TABLE wide ({})", columns.join(", "));
+    assert!(execute(&members[1], &wide).await.unwrap_err().to_string().contains("1,999 columns"));
     execute(&members[2], "INSERT INTO log VALUES (2)").await.unwrap();
     assert_eq!(query(&cluster.start_all::<Sql>().await, "SELECT * FROM log").await, ["2"]);
 }
@@ -112,4 +117,44 @@ fn a_command_that_goes_on_after_a_rollback_cannot_tell_its_batch() {
         outputs
     });
     assert_eq!(alone, together);
+}
+
+#[test]
+fn a_change_of_the_schema_loses_no_pending_write_of_a_virtual_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut database = Sqlite::<Sql>::open(directory.path().join("db")).unwrap();
+    let mut found = Vec::new();
+    let batch = Batch::new(|transaction| {
+        for sql in [
+            "CREATE TABLE t (v, g AS (v)); INSERT INTO t VALUES (1);
+             CREATE VIRTUAL TABLE words USING fts5 (v)",
+            "REPLACE INTO words (rowid, v) VALUES (2, 'one')",
+            "UPDATE t SET v = 2; CREATE TRIGGER x AFTER INSERT ON t BEGIN SELECT 1; END;
+             REPLACE INTO words (rowid, v) VALUES (2, 'two')",
+            "SELECT rowid FROM words ('one')",
+        ] {
+            let output: Output = transaction.apply(&mut Context::default(), &sql.to_owned())?;
+            found.extend(output.unwrap());
+        }
+        Ok(Receipt::new(1, Vec::new(), 1))
+    });
+    database.write(batch).unwrap();
+    assert_eq!(found, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_panics_in_its_transaction_can_be_skipped() {
+    let cluster = Cluster::new(1);
+    let member = cluster.start::<Sql>(0).await.unwrap();
+    execute(&member, "CREATE TABLE log (n); INSERT INTO log VALUES (1)").await.unwrap();
+    member.propose(format!("INSERT INTO log VALUES (2); SELECT '{PANIC}'")).await.unwrap_err();
+    let error = member.stopped().await.unwrap_err().to_string();
+    let entry = error.split("TENURE_SKIP_ENTRY=").nth(1).unwrap().split(' ').next().unwrap();
+
+    let options = cluster.simulated.options(0).skip_entry(entry.to_owned());
+    let member =
+        Member::start(options, Sqlite::<Sql>::open(cluster.path(0)).unwrap()).await.unwrap();
+    execute(&member, "INSERT INTO log VALUES (3)").await.unwrap();
+    member.shutdown().await.unwrap();
+    assert_eq!(query(&cluster.start_all::<Sql>().await, "SELECT * FROM log").await, ["1", "3"]);
 }
