@@ -69,7 +69,8 @@ impl<D: Disk> RecoveredStorage<D> {
     ///
     /// # Errors
     ///
-    /// Returns [`RecoveryError::Apply`] or [`RecoveryError::Panicked`] if an entry cannot be applied.
+    /// Returns [`RecoveryError::Apply`] or [`RecoveryError::Panicked`] if an entry cannot be
+    /// applied.
     pub fn apply_log(&mut self, state: &mut State) -> Result<(), RecoveryError> {
         let mut before = self.restored.snapshot.configuration.clone();
         let has_safeguards = state.machine_type().has_safeguards;

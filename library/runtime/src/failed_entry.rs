@@ -1,8 +1,8 @@
 //! Records the entry at which the state machine fails or hangs, and turns that record into a
 //! refusal if the operator asks for it: see [`tenure_replica::skip`].
 //!
-//! The record proves that this member has not applied the entry. So each start removes it before
-//! the entry is tried again, and so does a call that returns after all.
+//! The record proves that this member's state lacks the entry. So each start removes it before the
+//! entry is tried again, and so does a call that returns after all.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

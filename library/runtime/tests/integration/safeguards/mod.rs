@@ -3,6 +3,7 @@
 
 mod clocks;
 mod divergence;
+mod faults;
 mod feeds;
 mod migrations;
 mod skips;
