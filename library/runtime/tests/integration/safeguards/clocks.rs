@@ -58,7 +58,7 @@ async fn a_wall_clock_timer_keeps_running_while_all_members_are_down() {
     let set = propose(&members[0], Command::Set(HOUR)).await;
     assert!(set.0 > 1_500_000_000_000_000, "the first command has no time: {set:?}");
     (0..3).for_each(|number| cluster.crash(number));
-    sleep(HOUR - Duration::from_secs(30)).await;
+    sleep(Duration::from_secs(3570)).await;
     let members = cluster.start_all(Alarm::default).await.unwrap();
     let rang = eventually(async || read(&members[1], |it| it.rang.first().copied()).await).await;
     assert!((set.after(HOUR)..set.after(HOUR + Duration::from_secs(2))).contains(&rang));

@@ -57,6 +57,6 @@ async fn a_cluster_without_commands_appends_no_entries_for_comparisons() {
     propose(&members[0], 1).await;
     sleep(Duration::from_secs(100)).await;
     let last = members[0].status().await.unwrap().raft.last;
-    sleep(Duration::from_secs(300)).await;
+    sleep(Duration::from_mins(5)).await;
     assert_eq!(members[0].status().await.unwrap().raft.last, last);
 }

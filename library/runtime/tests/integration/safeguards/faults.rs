@@ -80,12 +80,12 @@ async fn skip_with_faults(seed: u64) -> bool {
         Member::start(options, Sum { total: 0, is_corrected }).await.unwrap()
     };
     let mut is_corrected = [false; 3];
-    let mut seen = Vec::new();
+    let mut served = Vec::new();
     for _ in 0..20 {
         let number = disturb(&cluster, random).await;
         let member = &mut members[usize::from(number)];
         let read = timeout(Duration::from_secs(1), member.read_local(|sum| sum.total)).await;
-        seen.extend(read.ok().and_then(Result::ok).filter(|&total| total > UNLUCKY));
+        served.extend(read.ok().and_then(Result::ok).filter(|&total| total > UNLUCKY));
         is_corrected[usize::from(number)] |= random.percent(corrected_percent);
         *member = start(number, is_corrected[usize::from(number)]).await;
     }
@@ -111,10 +111,10 @@ async fn skip_with_faults(seed: u64) -> bool {
         (totals.len() == 3).then_some(totals)
     })
     .await;
-    seen.extend(totals);
-    seen.dedup();
-    assert!(seen == [2] || seen == [2 + UNLUCKY], "seed {seed}: {seen:?}");
-    seen == [2]
+    served.extend(totals);
+    served.dedup();
+    assert!(served == [2] || served == [2 + UNLUCKY], "seed {seed}: {served:?}");
+    served == [2]
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,7 +139,8 @@ async fn no_fault_lets_a_migration_fail_after_its_trial() {
         }
         propose(&members[0], 1).await;
         for _ in 0..20 {
-            for member in members.iter().filter(|_| random.percent(50)).cloned() {
+            for member in members.iter().filter(|_| random.percent(50)) {
+                let member = member.clone();
                 tokio::spawn(async move { member.propose(1).await });
             }
             let number = disturb(&cluster, random).await;

@@ -64,7 +64,7 @@ async fn fail_to_migrate<const PANICS: bool>() {
     let why = eventually(async || leader.status().await.unwrap().upgrade_failure).await;
     assert!(why.contains("the sum is odd"), "{why}");
     assert_eq!(propose(&members[1], 2).await, 9);
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_mins(1)).await;
     for member in &members {
         assert_eq!((member.feature_level(), read(member, |sum| sum.0).await), (1, 9));
     }
@@ -98,7 +98,8 @@ async fn no_command_comes_between_the_trial_of_a_migration_and_its_entry() {
         let members = cluster.start_all(Sum::<2>::default).await.unwrap();
         // Each command changes whether the migration succeeds.
         let mut clients = tokio::task::JoinSet::new();
-        for member in members.iter().cycle().take(5).cloned() {
+        for member in members.iter().cycle().take(5) {
+            let member = member.clone();
             clients.spawn(async move {
                 while member.feature_level() < 2 {
                     let _ = member.propose(1).await;

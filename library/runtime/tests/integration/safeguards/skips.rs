@@ -111,7 +111,7 @@ async fn no_member_skips_an_entry_before_all_have_refused_it() {
     cluster.crash(2);
     let two =
         tokio::join!(start_skipping(&cluster, 0, &entry), start_skipping(&cluster, 1, &entry));
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_mins(1)).await;
     assert!(two.0.read(|sum| sum.total).await.is_err());
     start_skipping(&cluster, 2, &entry).await;
     assert_eq!(read(&two.0, |sum| sum.total).await, 1);
@@ -125,7 +125,7 @@ async fn an_entry_that_one_member_has_applied_is_not_skipped() {
     let corrected = cluster.start(2, corrected).await.unwrap();
     let two =
         tokio::join!(start_skipping(&cluster, 0, &entry), start_skipping(&cluster, 1, &entry));
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_mins(1)).await;
     assert_eq!(corrected.read_local(|sum| sum.total).await, Ok(1 + UNLUCKY));
     for member in [&two.0, &two.1] {
         assert_ne!(member.read(|sum| sum.total).await, Ok(1));
