@@ -98,8 +98,9 @@ impl<C: Codec + Clone> Timers<C> {
             self.timers.push(Timer { deadline, command, retry });
         }
         self.next = [false, true].map(|is_wall| {
-            let times = self.timers.iter().map(Timer::fires_at).zip(0..);
-            let of_kind = times.filter(|(time, _)| matches!(time, Deadline::Wall(_)) == is_wall);
+            let deadlines = self.timers.iter().map(Timer::fires_at).zip(0..);
+            let of_kind =
+                deadlines.filter(|(time, _)| matches!(time, Deadline::Wall(_)) == is_wall);
             of_kind.min().map(|(_, position)| position)
         });
     }

@@ -51,11 +51,17 @@ impl tenure_redb::Application for Sample {
     }
 }
 
-fn assert_snapshot_and_hash_unchanged<M, E>(name: &str, mut database: M)
+fn assert_snapshot_and_hash_unchanged<M, E>(name: &str, mut database: M, library_level: u8)
 where
     M: StateMachine<Command = (), Output = Result<(), E>, Event = ()>,
 {
-    assert!(database.apply(&mut Context::default(), &()).is_ok());
+    let mut context = Context::default();
+    context.library_level = library_level;
+    assert!(database.apply(&mut context, &()).is_ok());
+    if library_level >= 2 {
+        // SQLite rejects the repetition, and its hash counts that.
+        assert!(database.apply(&mut context, &()).is_err());
+    }
     let mut snapshot = Vec::new();
     database.save(&mut SnapshotWriter::new(&mut snapshot, 1)).unwrap();
     let hash = database.state_hash().expect("an adapter has a hash");
@@ -64,14 +70,16 @@ where
 
 #[test]
 fn the_snapshot_and_the_hash_of_sqlite_do_not_change() {
-    let directory = tempfile::tempdir().unwrap();
-    let database = Sqlite::<Sample>::open(directory.path().join("db")).unwrap();
-    assert_snapshot_and_hash_unchanged("sqlite", database);
+    for (name, library_level) in [("sqlite", 1), ("sqlite-library-level-2", 2)] {
+        let directory = tempfile::tempdir().unwrap();
+        let database = Sqlite::<Sample>::open(directory.path().join("db")).unwrap();
+        assert_snapshot_and_hash_unchanged(name, database, library_level);
+    }
 }
 
 #[test]
 fn the_snapshot_and_the_hash_of_redb_do_not_change() {
     let directory = tempfile::tempdir().unwrap();
     let database = Redb::<Sample>::open(directory.path().join("db")).unwrap();
-    assert_snapshot_and_hash_unchanged("redb", database);
+    assert_snapshot_and_hash_unchanged("redb", database, 1);
 }
