@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, params_from_iter};
+use rusqlite::{Connection, Statement, params_from_iter};
 
 use super::shadows::Shadows;
 use super::{MAX_NOTED_ROWS, Table, add_value, blobs};
@@ -128,9 +128,15 @@ impl Tracker {
             self.sum = Table::scan_all(self.tables.iter().map(|it| &it.table), connection)?;
             self.shadows.forget();
         }
-        for ((number, key), former) in rows {
-            let current = self.tables[number].hash_of(connection, &key)?;
-            self.sum = self.sum.wrapping_sub(former).wrapping_add(current);
+        let rows: Vec<_> = rows.into_iter().collect();
+        for rows in rows.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
+            let ((number, _), _) = rows[0];
+            let tracked = &self.tables[number];
+            let mut select = connection.prepare_cached(&tracked.select)?;
+            for ((_, key), former) in rows {
+                let current = tracked.hash_of(&mut select, key)?;
+                self.sum = self.sum.wrapping_sub(*former).wrapping_add(current);
+            }
         }
         Ok(self.sum.wrapping_add(self.shadows.hash(connection)?))
     }
@@ -169,8 +175,7 @@ impl Noted {
 
 impl Tracked {
     /// Returns the hash of the row with exactly this key, or 0. A collation may find another row.
-    fn hash_of(&self, connection: &Connection, key: &[KeyPart]) -> rusqlite::Result<u64> {
-        let mut select = connection.prepare_cached(&self.select)?;
+    fn hash_of(&self, select: &mut Statement<'_>, key: &[KeyPart]) -> rusqlite::Result<u64> {
         let mut rows = select.query(params_from_iter(key.iter().map(KeyPart::as_value)))?;
         let Some(row) = rows.next()? else { return Ok(0) };
         let columns = 0..self.key_length + self.table.columns.len();

@@ -25,6 +25,8 @@ pub(super) struct Strict {
     /// The statements that would drop the temporary objects from `Application::configure`.
     configured: Vec<String>,
     has_deferred_keys: bool,
+    /// Whether any table had the largest rowid when the schema was read.
+    has_full_tables: bool,
     /// Whether there are counters of `AUTOINCREMENT`, and none of them is used up.
     watches_sequences: bool,
     /// The functions that indexes and generated columns call.
@@ -52,6 +54,7 @@ impl Strict {
             functions: Functions::install(connection)?,
             configured: strings(connection, TEMPORARY_OBJECTS, [])?,
             has_deferred_keys: false,
+            has_full_tables: false,
             watches_sequences: false,
             stored_functions: BTreeSet::new(),
         })
@@ -70,7 +73,9 @@ impl Strict {
             WHERE schema = 'main' AND type IN ('table', 'shadow') AND NOT wr";
         let sequences = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'";
         self.watches_sequences = exists(connection, sequences)? && !has_full_sequence(connection)?;
-        find_full_tables(connection, guard, strings(connection, tables, [])?)
+        find_full_tables(connection, guard, strings(connection, tables, [])?)?;
+        self.has_full_tables = !guard.state().full_tables.is_empty();
+        Ok(())
     }
 
     /// Prepares for the entry of `context`. A virtual table may write when a savepoint begins, so
@@ -81,7 +86,8 @@ impl Strict {
             execute(connection, "REPLACE INTO temp.tenure_reset (rowid) VALUES (0)", [])?;
         }
         if connection.changes() != 0 {
-            execute(connection, "DELETE FROM temp.tenure_reset WHERE 0", [])?;
+            // A temporary table would add a second database to each later savepoint.
+            execute(connection, "DELETE FROM main.tenure_rejections WHERE 0", [])?;
         }
         Ok(())
     }
@@ -143,11 +149,11 @@ impl Strict {
                 "SAVEPOINT tenure_flush; RELEASE tenure_flush; PRAGMA writable_schema = RESET",
             )?;
         }
-        // No command can give a table the largest rowid, but one may have deleted that row.
-        let full_tables = std::mem::take(&mut guard.state().full_tables);
-        if observed.changes_schema {
+        if observed.changes_schema || !self.has_full_tables {
             return Ok(());
         }
+        // No command can give a table the largest rowid, but one may have deleted that row.
+        let full_tables = std::mem::take(&mut guard.state().full_tables);
         find_full_tables(connection, guard, full_tables)
     }
 }
