@@ -166,6 +166,7 @@ pub(crate) enum Slot {
         cluster: ClusterState,
         size_bytes: u64,
         snapshot_bytes: u64,
+        timer_failure: Option<String>,
     },
 }
 
@@ -211,6 +212,13 @@ impl Slot {
         }
     }
 
+    pub(crate) fn timer_failure(&self) -> Option<&str> {
+        match self {
+            Slot::Present(state) => state.machine.timer_failure(),
+            Slot::Lent { timer_failure, .. } => timer_failure.as_deref(),
+        }
+    }
+
     pub(crate) fn unsaved_bytes(&self) -> u64 {
         self.machine().map_or(0, |machine| machine.unsaved_bytes())
     }
@@ -238,6 +246,7 @@ impl Slot {
             cluster,
             size_bytes: self.size_bytes(),
             snapshot_bytes: self.snapshot_bytes(),
+            timer_failure: self.timer_failure().map(str::to_owned),
         };
         self.swap(lent).map(Box::new)
     }

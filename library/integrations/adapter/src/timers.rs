@@ -49,6 +49,7 @@ pub struct Timers<C> {
     timers: Vec<Timer<C>>,
     /// The positions in `timers` of the next timer in cluster time, and in wall-clock time.
     next: [Option<usize>; 2],
+    failure: Option<String>,
 }
 
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl<C> Timer<C> {
 
 impl<C> Default for Timers<C> {
     fn default() -> Self {
-        Timers { timers: Vec::new(), next: [None; 2] }
+        Timers { timers: Vec::new(), next: [None; 2], failure: None }
     }
 }
 
@@ -82,14 +83,16 @@ impl<C: Codec + Clone> Timers<C> {
         1 + self.timers.iter().filter(|timer| timer.retry.is_some()).count()
     }
 
-    /// Takes the earliest timers after a transaction.
-    pub fn replace(&mut self, timers: Vec<(Deadline, C)>) {
+    /// Takes the earliest timers after a transaction, or the reason why the data does not yield
+    /// them. The member must go on then, because only a further command can correct the data.
+    pub fn replace(&mut self, timers: Result<Vec<(Deadline, C)>, String>) {
+        self.failure = timers.as_ref().err().cloned();
         let postponed = self.timers.drain(..).filter_map(|timer| {
             let retry = timer.retry?;
             Some(((timer.deadline, identity(&timer.command)), retry))
         });
         let postponed: BTreeMap<_, _> = postponed.collect();
-        for (deadline, command) in timers {
+        for (deadline, command) in timers.unwrap_or_default() {
             let retry = if postponed.is_empty() {
                 None
             } else {
@@ -116,6 +119,11 @@ impl<C: Codec + Clone> Timers<C> {
                 timer.retry = Some(Retry { at: ClusterTime(context.time.0 + delay_us), delay_us });
             }
         }
+    }
+
+    /// The reason why there are no timers, if the last [`replace`](Self::replace) has got one.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
     }
 
     /// The next timer in cluster time.

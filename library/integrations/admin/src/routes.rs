@@ -148,6 +148,7 @@ async fn status<M: StateMachine>(member: &Member<M>) -> Result<Value, Refusal> {
         "term": leadership.term.0,
         "feature_level": member.feature_level(),
         "upgrade_failure": status.upgrade_failure,
+        "timer_failure": status.timer_failure,
         "last_index": status.raft.last.index.0,
         "commit_index": status.raft.commit_index.0,
         "applied_index": status.raft.last_applied.0,

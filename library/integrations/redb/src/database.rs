@@ -111,11 +111,8 @@ impl<A: Application> Redb<A> {
 
     fn read_timers(&mut self) -> Result<(), redb::Error> {
         let timers = match A::timers(&self.snapshot()?, self.timers.limit()) {
-            Err(error) if is_data_error(&error) => {
-                tracing::error!(%error, "no timer fires, because `timers` has failed");
-                Vec::new()
-            }
-            timers => timers?,
+            Err(error) if is_data_error(&error) => Err(error.to_string()),
+            timers => Ok(timers?),
         };
         self.timers.replace(timers);
         Ok(())
@@ -207,6 +204,10 @@ impl<A: Application> Database for Redb<A> {
 
     fn on_wall_timer(&self, _: WallTime) -> Option<A::Command> {
         self.timers.next_wall().map(|(_, command)| command.clone())
+    }
+
+    fn timer_failure(&self) -> Option<&str> {
+        self.timers.failure()
     }
 
     fn migration_checksums() -> Vec<u64> {

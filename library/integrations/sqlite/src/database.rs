@@ -227,6 +227,10 @@ impl<A: Application> Database for Sqlite<A> {
         self.timers.next_wall().map(|(_, command)| command.clone())
     }
 
+    fn timer_failure(&self) -> Option<&str> {
+        self.timers.failure()
+    }
+
     fn migration_checksums() -> Vec<u64> {
         checksums::of::<A>()
     }

@@ -48,6 +48,8 @@ pub struct ReplicaStatus {
     /// The reason why the feature level does not rise, if this member has tried the migration as
     /// the leader, and that has failed.
     pub upgrade_failure: Option<String>,
+    /// The reason why no timer fires, if a database cannot read its timers from its data.
+    pub timer_failure: Option<String>,
 }
 
 /// A follower's replication lag.
@@ -93,7 +95,13 @@ impl Replica {
             pending_writes,
             pending_reads,
             upgrade_failure: self.upgrade_failure().map(str::to_owned),
+            timer_failure: self.timer_failure().map(str::to_owned),
         }
+    }
+
+    /// See [`ReplicaStatus::timer_failure`].
+    pub fn timer_failure(&self) -> Option<&str> {
+        self.slot.timer_failure()
     }
 
     /// See [`ReplicaStatus::upgrade_failure`].

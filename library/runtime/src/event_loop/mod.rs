@@ -482,6 +482,11 @@ impl EventLoop {
         }
         metrics.library_level.set(self.replica.library_level().0.into());
         metrics.upgrade_failed.set(self.replica.upgrade_failure().is_some().into());
+        let timer_failure = self.replica.timer_failure();
+        let had_failed = metrics.timers_failed.set(timer_failure.is_some().into()) != 0;
+        if let Some(error) = timer_failure.filter(|_| !had_failed) {
+            tracing::error!(error, "no timer fires until a command corrects the data");
+        }
         if let Some(usage) = self.replica.key_usage() {
             metrics.idempotency_keys.set(usage.count as i64);
             metrics.idempotency_key_bytes.set(usage.bytes() as i64);

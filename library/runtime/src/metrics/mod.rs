@@ -46,6 +46,8 @@ pub struct Metrics {
     pub library_level: Gauge,
     /// 1 if the feature level does not rise, because this member has tried the migration in vain.
     pub upgrade_failed: Gauge,
+    /// 1 if no timer fires, because a database cannot read its timers from its data.
+    pub timers_failed: Gauge,
     /// The number of idempotency keys that the cluster remembers.
     pub idempotency_keys: Gauge,
     /// The memory that these keys take with their outputs, in bytes.
@@ -84,6 +86,7 @@ impl Metrics {
             feature_level: Gauge::default(),
             library_level: Gauge::default(),
             upgrade_failed: Gauge::default(),
+            timers_failed: Gauge::default(),
             idempotency_keys: Gauge::default(),
             idempotency_key_bytes: Gauge::default(),
             proposals_failed: Counter::default(),
@@ -109,6 +112,7 @@ impl Metrics {
         raft.register("feature_level", "The cluster's feature level", all.feature_level);
         raft.register("library_level", "The cluster's library level", all.library_level);
         raft.register("upgrade_failed", "Whether a migration has failed", all.upgrade_failed);
+        raft.register("timers_failed", "Whether the timers cannot be read", all.timers_failed);
         raft.register("idempotency_keys", "Remembered idempotency keys", all.idempotency_keys);
         raft.register("idempotency_key_bytes", "Their memory", all.idempotency_key_bytes);
         raft.register("leader_changes", "Leaders that were seen", all.elections.leader_changes);

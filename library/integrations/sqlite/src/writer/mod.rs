@@ -61,6 +61,9 @@ struct Sums {
     rejections: Option<u64>,
 }
 
+/// The earliest timers of an application.
+type Earliest<A> = Vec<(Deadline, <A as Application>::Command)>;
+
 /// The result of a command.
 pub(crate) struct Applied<A: Application> {
     pub(crate) output: Result<A::Output, A::Rejection>,
@@ -174,11 +177,12 @@ impl Writer {
         Ok(Applied { output, has_lost_batch: observed.has_rolled_back })
     }
 
-    /// Returns the application's earliest timers. No transaction may be open.
+    /// Returns the application's earliest timers, or the error that its data causes. No
+    /// transaction may be open.
     pub(crate) fn timers<A: Application>(
         &mut self,
         limit: usize,
-    ) -> Fallible<Vec<(Deadline, A::Command)>> {
+    ) -> Fallible<Result<Earliest<A>, String>> {
         let connection = &self.connection;
         execute(connection, BEGIN_READ, [])?;
         let (timers, observed) = self.guard.run(self.scope(), || A::timers(connection, limit));
@@ -186,11 +190,9 @@ impl Writer {
             execute(connection, ROLLBACK, [])?;
         }
         self.clean_up(&observed)?;
-        timers.or_else(|error| {
+        timers.map(Ok).or_else(|error| {
             let text = error.to_string();
-            self.classify(error, &observed)?;
-            tracing::error!(error = text, "no timer fires, because `timers` has failed");
-            Ok(Vec::new())
+            self.classify(error, &observed).map(|_| Err(text))
         })
     }
 

@@ -1,4 +1,4 @@
-//! Tests that a timer whose command is rejected delays no other timer.
+//! Tests of timers whose commands are rejected, or whose rows cannot be read.
 
 use std::time::Duration;
 
@@ -102,4 +102,25 @@ async fn a_rejected_timer_delays_no_other() {
 #[tokio::test(start_paused = true)]
 async fn a_rejected_timer_delays_no_other_if_the_application_tells_only_the_first() {
     pay_past_accounts_without_funds::<FirstPayment>().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_timers_are_reported_until_a_command_corrects_them() {
+    let cluster = Cluster::new(3);
+    let members = cluster.start_all::<Payments>().await;
+    execute(&members[0], "INSERT INTO payment VALUES (NULL, 1), (NOW, 3)").await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    for member in &members {
+        let why = member.status().await.unwrap().timer_failure.unwrap();
+        assert!(why.contains("due_us"), "{why}");
+        assert_eq!(member.metrics().timers_failed.get(), 1);
+    }
+
+    execute(&members[1], "DELETE FROM payment WHERE due_us IS NULL").await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(query(&members, "SELECT balance FROM account").await, ["0", "0", "5"]);
+    for member in &members {
+        assert_eq!(member.status().await.unwrap().timer_failure, None);
+        assert_eq!(member.metrics().timers_failed.get(), 0);
+    }
 }

@@ -110,6 +110,7 @@ pub trait Machine: Any + Send {
     fn next_timer(&self) -> Option<ClusterTime>;
     fn next_wall_timer(&self) -> Option<WallTime>;
     fn on_wall_timer(&self, now: WallTime) -> Option<AnyCommand>;
+    fn timer_failure(&self) -> Option<&str>;
     fn state_hash(&self) -> Option<u64>;
     fn snapshot_hash(&self) -> Option<u64>;
     fn cursor(&self) -> u128;
@@ -239,6 +240,10 @@ impl<M: StateMachine> Machine for Typed<M> {
 
     fn on_wall_timer(&self, now: WallTime) -> Option<AnyCommand> {
         Some(AnyCommand::new::<M>(self.0.on_wall_timer(now)?))
+    }
+
+    fn timer_failure(&self) -> Option<&str> {
+        self.0.timer_failure()
     }
 
     fn cursor(&self) -> u128 {

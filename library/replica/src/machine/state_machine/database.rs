@@ -107,6 +107,12 @@ pub trait Database: Send + Sized + 'static {
         None
     }
 
+    /// Returns the reason why the timers could not be read from the data, so that none fires. The
+    /// member logs it, and reports it in its status and metrics.
+    fn timer_failure(&self) -> Option<&str> {
+        None
+    }
+
     /// See [`StateMachine::migration_checksums`].
     fn migration_checksums() -> Vec<u64> {
         Vec::new()
@@ -273,6 +279,10 @@ impl<D: Database> StateMachine for D {
 
     fn on_wall_timer(&self, now: WallTime) -> Option<D::Command> {
         Database::on_wall_timer(self, now)
+    }
+
+    fn timer_failure(&self) -> Option<&str> {
+        Database::timer_failure(self)
     }
 
     fn migration_checksums() -> Vec<u64> {

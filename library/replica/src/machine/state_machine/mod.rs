@@ -181,6 +181,12 @@ pub trait StateMachine: Send + Sized + 'static {
         None
     }
 
+    /// See [`Database::timer_failure`].
+    #[doc(hidden)]
+    fn timer_failure(&self) -> Option<&str> {
+        None
+    }
+
     /// Returns a hash of the state, or `None` if the machine maintains none.
     ///
     /// The members compare their hashes every 1,024 entries, and within 30 seconds of any command.
