@@ -20,10 +20,10 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
 use tenure_runtime::Host;
 use tokio::sync::oneshot;
 
-use super::cpu_time::cpu_time;
 use super::fair_queue::{FairQueue, Permit, Policy};
 use crate::error::{Error, Limit};
 
@@ -313,6 +313,11 @@ fn run_on<T: Send + 'static>(
         }
     }));
     result
+}
+
+/// The CPU time that the current thread has consumed.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 /// Runs `work` on a new thread with the pool's low priority. This is for work that repeatedly

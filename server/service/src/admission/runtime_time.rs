@@ -5,8 +5,7 @@
 //! requests that each take a millisecond to decode, compress or read would delay every step of all
 //! other requests by a second. Instead, each poll for a client is timed, whatever it does. A tenant
 //! that has used its quantum is parked until the runtime has polled its sockets and its other
-//! tasks, which begins the next round. Rounds take no time of their own, so no thread is left idle,
-//! except after a long poll (`long_polls`).
+//! tasks, which begins the next round. Rounds take no time of their own, so no thread is left idle.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
@@ -17,7 +16,6 @@ use std::task::{Context, Poll, Waker};
 use tokio::time::{Duration, Instant};
 
 use super::client_id::Tenant;
-use super::long_polls::{CpuTimer, LongPolls};
 
 /// The time that each tenant gets in one round.
 const QUANTUM: Duration = Duration::from_millis(1);
@@ -27,6 +25,8 @@ const OVERDRAFT: Duration = Duration::from_millis(2);
 const MAX_WOKEN: u128 = 256;
 /// Number of accounts from which a round begins even if no task is parked, to forget the idle ones.
 const MAX_IDLE_ACCOUNTS: usize = 4096;
+
+const _: () = assert!(QUANTUM.as_nanos() < OVERDRAFT.as_nanos());
 
 /// The accounts of all tenants' time on the runtime.
 #[derive(Default)]
@@ -41,9 +41,6 @@ struct State {
     /// The tenants that have used time since the last round began, or have parked tasks.
     accounts: BTreeMap<Tenant, Account>,
     has_driver: bool,
-    long_polls: LongPolls,
-    /// The tasks that wait for the end of the pause after a long poll.
-    paused: Vec<Waker>,
 }
 
 #[derive(Default)]
@@ -82,33 +79,18 @@ impl RuntimeTime {
         context: &mut Context<'_>,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
-        let began = Instant::now();
-        if !self.enter(tenant, turn, context.waker(), began) {
+        if !self.enter(tenant, turn, context.waker()) {
             return Poll::Pending;
         }
-        let timer = CpuTimer::start(began);
+        let began = Instant::now();
         let result = poll(context);
-        let now = Instant::now();
-        self.charge(tenant, now, now - began, timer.long_poll(now - began));
+        self.charge(tenant, began.elapsed());
         result
     }
 
     /// Returns whether the task may run now. Otherwise it is parked.
-    fn enter(
-        self: &Arc<Self>,
-        tenant: Tenant,
-        turn: &mut Turn,
-        waker: &Waker,
-        now: Instant,
-    ) -> bool {
+    fn enter(self: &Arc<Self>, tenant: Tenant, turn: &mut Turn, waker: &Waker) -> bool {
         let mut state = self.lock();
-        if let Some(until) = state.long_polls.pause_of(tenant, now) {
-            if state.paused.is_empty() {
-                tokio::spawn(self.clone().end_pause(until));
-            }
-            state.paused.push(waker.clone());
-            return false;
-        }
         let was_parked = std::mem::take(&mut turn.was_parked);
         let Some(account) = state.accounts.get_mut(&tenant) else { return true };
         if was_parked && account.used < OVERDRAFT
@@ -126,15 +108,8 @@ impl RuntimeTime {
         false
     }
 
-    fn charge(
-        self: &Arc<Self>,
-        tenant: Tenant,
-        now: Instant,
-        took: Duration,
-        long_poll: Option<Duration>,
-    ) {
+    fn charge(self: &Arc<Self>, tenant: Tenant, took: Duration) {
         let mut state = self.lock();
-        state.long_polls.on_poll(tenant, now, long_poll);
         let known = state.accounts.len();
         let account = state.accounts.entry(tenant).or_default();
         account.used += took;
@@ -142,12 +117,6 @@ impl RuntimeTime {
         if known == MAX_IDLE_ACCOUNTS && state.accounts.len() > known {
             self.start_rounds(state);
         }
-    }
-
-    async fn end_pause(self: Arc<Self>, at: Instant) {
-        tokio::time::sleep_until(at).await;
-        let paused = std::mem::take(&mut self.lock().paused);
-        paused.into_iter().for_each(Waker::wake);
     }
 
     fn start_rounds(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
@@ -196,7 +165,7 @@ mod tests {
         let mut turn = Turn::default();
         for _ in 0..3 {
             poll_fn(|context| time.poll(tenant, &mut turn, context, |_| Poll::Ready(()))).await;
-            time.charge(tenant, Instant::now(), took, (took > 10 * QUANTUM).then_some(took));
+            time.charge(tenant, took);
             log.lock().expect("no panic").push(host);
             tokio::task::yield_now().await;
         }
@@ -215,23 +184,5 @@ mod tests {
         let log = log.lock().expect("no panic");
         assert_eq!(log.len(), 1503);
         assert!(log.iter().rposition(|&host| host == 2) < Some(10));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn long_polls_do_not_fill_the_waits_of_another_tenant_and_all_finish() {
-        let time = Arc::<RuntimeTime>::default();
-        let log = Arc::<Mutex<Vec<u8>>>::default();
-        let mut tasks = JoinSet::new();
-        for _ in 0..20 {
-            tasks.spawn(request(time.clone(), 1, 50 * QUANTUM, log.clone()));
-        }
-        for _ in 0..5 {
-            request(time.clone(), 2, QUANTUM / 100, log.clone()).await;
-            tokio::time::sleep(QUANTUM).await;
-        }
-        let long_polls = log.lock().expect("no panic").len() - 5 * 3;
-        assert!((1..=2).contains(&long_polls));
-        tasks.join_all().await;
-        assert_eq!(log.lock().expect("no panic").len(), 75);
     }
 }
