@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -67,8 +67,8 @@ pub struct Options {
     /// The calls that the member steers to other members while it cannot serve them.
     pub draining: Draining,
     /// The memory that this member may use, in bytes; `None` for no limit. Two thirds are for the
-    /// store's in-memory index, up to an eighth for clients' connections and requests, a sixteenth
-    /// for idempotency keys, and up to a thirty-second for the value cache.
+    /// store's in-memory index, a sixteenth for idempotency keys, and up to a thirty-second for the
+    /// value cache. Clients get an eighth, and half of what the index does not use.
     pub memory_budget_bytes: Option<u64>,
     /// The source of later values of the memory budget; `None` if the budget is fixed.
     pub memory_probe: Option<MemoryProbe>,
@@ -170,6 +170,7 @@ impl Running {
         let has_long_acls = Arc::<AtomicBool>::default();
         let key_space = Arc::new(KeySpace::new(options.idempotency_keys));
         let (no_space, warnings) = NoSpaceAlarm::new();
+        let index_bytes = Arc::new(AtomicU64::new(store.index_bytes()));
         let publisher = Publisher::new(
             state.clone(),
             slot,
@@ -184,10 +185,11 @@ impl Running {
             has_long_acls.clone(),
             key_space.clone(),
             no_space.warnings.clone(),
+            index_bytes.clone(),
         );
         dispatcher.spawn(&host, report_fault.clone()).map_err(thread_error)?;
         let member = recovered.start(publisher)?;
-        let shares = Shares::new(options.memory_budget_bytes);
+        let shares = Shares::new(options.memory_budget_bytes, store.index_bytes());
         let memory = Arc::new(MemoryBudget::new(shares.clients));
         let renewal_policy = Policy::permits(Limit::Renewals, MAX_PIPELINED_RENEWALS, usize::MAX);
         let connections =
@@ -223,6 +225,7 @@ impl Running {
             write_rates,
             has_long_acls,
             key_space,
+            index_bytes,
             replica_index_limit_bytes: u64::MAX.into(),
             refused_proposals: 0.into(),
             lost_values,

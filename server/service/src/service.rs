@@ -73,6 +73,8 @@ pub(crate) struct Shared {
     /// Whether checking the ACL of some znode may take much longer than changing the znode.
     pub(crate) has_long_acls: Arc<AtomicBool>,
     pub(crate) key_space: Arc<KeySpace>,
+    /// The size of the store's index.
+    pub(crate) index_bytes: Arc<AtomicU64>,
     /// The size of the index for which this member has memory, if it is a read replica; otherwise
     /// `u64::MAX`.
     pub(crate) replica_index_limit_bytes: AtomicU64,

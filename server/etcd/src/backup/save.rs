@@ -340,7 +340,7 @@ mod tests {
         };
         assert!(store.apply(1, &Command::put(put)).result.is_ok());
         let pool = BlockingPool::start().expect("threads");
-        let all = Arc::new(MemoryBudget::default());
+        let all = Arc::new(MemoryBudget::new(512 << 20));
         let begin = |host: u8| {
             all.client(Some([10, 0, 0, host].into())).serve(|| {
                 let read: ReadValue = Box::new(|_| unreachable!("it is in memory"));

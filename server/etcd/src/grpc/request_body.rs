@@ -194,7 +194,7 @@ mod tests {
     const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
     fn clients() -> (Arc<MemoryBudget>, Arc<Client>) {
-        let all = Arc::new(MemoryBudget::default());
+        let all = Arc::new(MemoryBudget::new(512 << 20));
         let client = all.client(None);
         (all, client)
     }

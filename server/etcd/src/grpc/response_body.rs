@@ -194,7 +194,7 @@ mod tests {
 
     #[tokio::test]
     async fn request_and_response_memory_is_reserved_until_sent() {
-        let all = Arc::new(MemoryBudget::default());
+        let all = Arc::new(MemoryBudget::new(512 << 20));
         let client = all.client(None);
         let before = client.reserved();
         for bytes in [10, 200_000] {
@@ -214,7 +214,7 @@ mod tests {
 
     #[tokio::test]
     async fn unread_responses_apply_backpressure() {
-        let all = Arc::new(MemoryBudget::default());
+        let all = Arc::new(MemoryBudget::new(512 << 20));
         let greedy = all.client(None);
         let honest = all.client(Some([10, 0, 0, 2].into()));
         let mut unsent = Vec::new();

@@ -203,7 +203,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn old_state_pinned_by_a_response_is_charged_to_its_client() {
         let pool = BlockingPool::start().expect("threads");
-        let clients = Arc::new(MemoryBudget::default());
+        let clients = Arc::new(MemoryBudget::new(512 << 20));
         let client = client(&clients, 1);
         let before = client.reserved();
         let mut chunks = client.serve(|| send(Mebibytes(10), &pool, None, MAX_STALL));
@@ -224,7 +224,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_reader_that_pins_too_much_old_state_is_cancelled() {
         let pool = BlockingPool::start().expect("threads");
-        let clients = Arc::new(MemoryBudget::default());
+        let clients = Arc::new(MemoryBudget::new(512 << 20));
         let client = client(&clients, 1);
         let mut chunks = client.serve(|| send(Mebibytes(1000), &pool, None, MAX_STALL));
         assert!(chunks.recv().await.is_some_and(|chunk| chunk.is_ok()));

@@ -2,7 +2,7 @@
 //! znode changes to the ZooKeeper front end, and users to authentication.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tenure_kv::{Compacted, KvReplica, Notification, Replica, ValueStatus};
 use tenure_runtime::unstable::{Dropper, Notice, Observer};
@@ -51,7 +51,7 @@ pub(crate) struct Publisher {
     last_changes: (i64, i64, u64),
     /// The size of the store's in-memory index, in bytes, when changes were last published to the
     /// watch dispatcher.
-    last_bytes: u64,
+    index_bytes: Arc<AtomicU64>,
 }
 
 /// How full the storage quota is. Each change between these values is logged.
@@ -131,6 +131,7 @@ impl Publisher {
         has_long_acls: Arc<AtomicBool>,
         key_space: Arc<KeySpace>,
         warnings: mpsc::Sender<SpaceWarning>,
+        index_bytes: Arc<AtomicU64>,
     ) -> Publisher {
         Publisher {
             state,
@@ -151,7 +152,7 @@ impl Publisher {
             is_over_budget: false,
             last_values: ValueStatus::default(),
             last_changes: (0, 0, 0),
-            last_bytes: 0,
+            index_bytes,
         }
     }
 
@@ -162,8 +163,8 @@ impl Publisher {
         if last == latest {
             return;
         }
-        let before_bytes = std::mem::replace(&mut self.last_bytes, store.index_bytes());
-        self.pool.on_dropped(before_bytes.saturating_sub(self.last_bytes));
+        let before_bytes = self.index_bytes.swap(store.index_bytes(), Ordering::Relaxed);
+        self.pool.on_dropped(before_bytes.saturating_sub(store.index_bytes()));
         let before = self.changes.publish(store.changes());
         // The previous changes may be the last reference to compacted history, to values that were
         // moved to files, or to a replaced state. Freeing those takes a while.

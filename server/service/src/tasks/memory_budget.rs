@@ -48,10 +48,13 @@ pub(crate) struct Shares {
 }
 
 impl Shares {
-    pub(crate) fn new(budget_bytes: Option<u64>) -> Shares {
+    /// Divides a budget while the store's index takes `index_bytes`.
+    pub(crate) fn new(budget_bytes: Option<u64>, index_bytes: u64) -> Shares {
         let bytes = budget_bytes.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+        let unused = (bytes / 3 * 2).saturating_sub(index_bytes.try_into().unwrap_or(usize::MAX));
         Shares {
-            clients: bytes / 8,
+            // The other half lets the index grow until the next division.
+            clients: bytes / 8 + unused / 2,
             cache: (bytes / 32).min(MAX_CACHE_BYTES),
             unsaved: (bytes / 32).min(MAX_UNSAVED_BYTES),
         }
@@ -60,7 +63,7 @@ impl Shares {
 
 /// Returns the runtime's option `max_unsaved_bytes` for a memory budget; `None` means no limit.
 pub fn max_unsaved_bytes(budget_bytes: Option<u64>) -> u64 {
-    Shares::new(budget_bytes).unsaved as u64
+    Shares::new(budget_bytes, 0).unsaved as u64
 }
 
 /// Publishes the budget with which the member has started, and then follows `probe`. A read
@@ -111,13 +114,15 @@ async fn guard_replica(
     }
 }
 
-/// Adjusts this member's own limits to the memory limit, even while there is no quorum.
+/// Adjusts this member's own limits to the memory limit and to the size of the index, even while
+/// there is no quorum.
 async fn follow(service: &Service, probe: Option<MemoryProbe>, budget: &watch::Sender<u64>) {
-    let Some(MemoryProbe(probe)) = probe else { return };
     loop {
         sleep(PROBE_INTERVAL).await;
-        let Some(bytes) = probe() else { continue };
-        let shares = Shares::new(Some(bytes));
+        let probed = probe.as_ref().and_then(|MemoryProbe(probe)| probe());
+        let bytes = probed.unwrap_or_else(|| *budget.borrow());
+        let index_bytes = service.shared.index_bytes.load(Ordering::Relaxed);
+        let shares = Shares::new((bytes > 0).then_some(bytes), index_bytes);
         service.memory().resize(shares.clients);
         if budget.send_if_modified(|last| std::mem::replace(last, bytes) != bytes) {
             tracing::info!(memory_budget_bytes = bytes, "the memory limit has changed");
@@ -166,4 +171,16 @@ fn correction(replica: &Replica, bytes: u64) -> Option<ClusterCommand> {
         .keys()
         .find(|&&id| !is_member(id))
         .map(|&member| ClusterCommand::SetMemoryBudget { member, bytes: 0 })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_get_half_of_the_memory_that_the_index_leaves() {
+        const GIB: u64 = 1 << 30;
+        let of_clients = |index_gib| Shares::new(Some(24 * GIB), index_gib * GIB).clients as u64;
+        assert_eq!([0, 8, 16, 17].map(of_clients), [11, 7, 3, 3].map(|gib| gib * GIB));
+    }
 }

@@ -26,10 +26,9 @@ use crate::users::{enable, sign_in};
 /// The timeout for a request of a well-behaved client. It is generous, because the machine may be
 /// busy.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most memory that a member may use in these tests. A member allows its clients 512 MiB, plus
-/// 64 MiB temporarily. The sum is doubled to cover the member's own needs and memory that the
-/// allocator retains.
-const MAX_MEMBER_BYTES: u64 = 2 * (576 << 20);
+/// The most memory that a member may use in these tests, and the flag that tells it so.
+const MAX_MEMBER_BYTES: u64 = 1 << 30;
+const BUDGET: &str = "--memory-budget-bytes=1073741824";
 
 /// A client that tries to exhaust a member's resources. The fields describe the requests that it
 /// sends on each of its connections.
@@ -143,7 +142,7 @@ async fn assert_others_are_served(cluster: &mut Cluster, greed: GreedyClient, co
 #[tokio::test]
 #[ignore = "overload"]
 async fn requests_that_are_never_complete_do_not_starve_other_clients() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let mut cluster = Cluster::with_flags(1, &[BUDGET]).await;
     let mut data =
         framed(&PutRequest { value: vec![7; 1_500_000].into(), ..PutRequest::default() });
     data.truncate(data.len() - 1);
@@ -154,7 +153,7 @@ async fn requests_that_are_never_complete_do_not_starve_other_clients() {
 #[tokio::test]
 #[ignore = "overload"]
 async fn idle_streams_do_not_starve_other_clients() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let mut cluster = Cluster::with_flags(1, &[BUDGET]).await;
     let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
     let data = framed(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
     let greed =
@@ -165,7 +164,7 @@ async fn idle_streams_do_not_starve_other_clients() {
 #[tokio::test]
 #[ignore = "overload"]
 async fn small_responses_that_nobody_reads_do_not_starve_other_clients() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let mut cluster = Cluster::with_flags(1, &[BUDGET]).await;
     cluster.members[0].client().put("k", &"v".repeat(200_000)).await.expect("a put");
     let data = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });
     let greed =
@@ -177,7 +176,7 @@ async fn small_responses_that_nobody_reads_do_not_starve_other_clients() {
 #[ignore = "overload"]
 async fn large_reads_of_one_client_do_not_starve_other_large_reads() {
     const KEYS: usize = 1500;
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::with_flags(1, &[BUDGET]).await;
     let member = &cluster.members[0];
     let client = member.client();
     for number in 0..KEYS {
@@ -209,7 +208,7 @@ async fn large_reads_of_one_client_do_not_starve_other_large_reads() {
 #[ignore = "overload"]
 async fn long_lists_of_one_client_do_not_starve_other_clients() {
     const KEYS_OF_TXN: usize = 100;
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let mut cluster = Cluster::with_flags(1, &[BUDGET]).await;
     let member = &mut cluster.members[0];
     let mut client = member.client();
     let grant = LeaseGrantRequest { ttl: 3600, id: 7 };
@@ -241,7 +240,7 @@ async fn long_lists_of_one_client_do_not_starve_other_clients() {
 #[tokio::test]
 #[ignore = "overload"]
 async fn requests_behind_unread_responses_do_not_starve_other_clients() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let mut cluster = Cluster::with_flags(1, &[BUDGET]).await;
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(150_000).into();
     let greed = GreedyClient {
         path: "/etcdserverpb.Lease/LeaseKeepAlive",
@@ -359,7 +358,7 @@ async fn a_large_write_that_cannot_be_queued_is_refused_before_its_body_arrives(
 #[tokio::test]
 #[ignore = "overload"]
 async fn password_guessing_does_not_starve_other_logins() {
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::with_flags(1, &[BUDGET]).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let guess = AuthenticateRequest { name: "root".into(), password: "guess".into() };

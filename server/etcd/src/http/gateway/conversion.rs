@@ -83,7 +83,7 @@ mod tests {
 
     #[tokio::test]
     async fn results_that_nobody_reads_are_counted_until_they_are_dropped() {
-        let client = Arc::new(MemoryBudget::default()).client(None);
+        let client = Arc::new(MemoryBudget::new(512 << 20)).client(None);
         let reserved = Reservation::begin(&client, []).expect("space for a request");
         let converter = Converter::new(&BlockingPool::start().expect("threads"), &reserved);
         let convert = async |arrived: usize| {

@@ -31,9 +31,6 @@ use super::runtime_time::RuntimeTime;
 use crate::activity::Address;
 use crate::error::{Error, Limit};
 
-/// Upper bound on the memory budget that all clients share. The first [`FREE_BYTES`] of each
-/// connection do not count against the budget.
-const MAX_BYTES: usize = 512 << 20;
 /// The memory that each connection may use without counting against the budget that all clients
 /// share. This allowance covers the connection itself and one small request.
 const FREE_BYTES: usize = 64 << 10;
@@ -59,6 +56,10 @@ const CONNECTION_BYTES: usize = 36 << 10;
 const REQUEST_BYTES: usize = 24 << 10;
 /// Estimated memory of a header apart from its name and value.
 const HEADER_BYTES: usize = 128;
+
+const _: () = assert!(CONNECTION_BYTES + REQUEST_BYTES < FREE_BYTES);
+const _: () = assert!(FREED_BYTES < RESERVED_BYTES);
+const _: () = assert!((STREAM_WINDOW_BYTES as usize) < RESERVED_BYTES);
 
 /// Reserves a flow control window ([`STREAM_WINDOW_BYTES`]) for the current client. Returns `None`
 /// if there is no current client.
@@ -114,18 +115,11 @@ pub struct Client {
     disconnected: Notify,
 }
 
-impl Default for MemoryBudget {
-    fn default() -> MemoryBudget {
-        MemoryBudget::new(MAX_BYTES)
-    }
-}
-
 impl MemoryBudget {
-    /// Creates a budget of `bytes`, clamped to between 64 MiB, which the largest requests need, and
-    /// 512 MiB.
+    /// Creates a budget of `bytes`, but at least 64 MiB, which the largest requests need.
     pub fn new(bytes: usize) -> MemoryBudget {
         MemoryBudget {
-            max_bytes: bytes.clamp(RESERVED_BYTES, MAX_BYTES).into(),
+            max_bytes: bytes.max(RESERVED_BYTES).into(),
             reserved_bytes: AtomicUsize::new(0),
             connected: Mutex::default(),
             max_user_connections: usize::MAX.into(),
@@ -135,10 +129,10 @@ impl MemoryBudget {
         }
     }
 
-    /// Changes the budget to `bytes`, clamped as in [`Self::new`]. If the clients use more, evicts
+    /// Changes the budget to `bytes`, with the same minimum. If the clients use more, evicts
     /// connections of one user or host, so call it periodically.
     pub(crate) fn resize(&self, bytes: usize) {
-        self.max_bytes.store(bytes.clamp(RESERVED_BYTES, MAX_BYTES), Ordering::Relaxed);
+        self.max_bytes.store(bytes.max(RESERVED_BYTES), Ordering::Relaxed);
         let Usage { used, limit } = self.usage();
         if used > limit {
             self.evict(Instant::now(), used - limit);

@@ -7,6 +7,7 @@ use super::*;
 use crate::admission::client_id::UserId;
 
 const MIB: usize = 1 << 20;
+const MAX_BYTES: usize = 512 * MIB;
 
 /// Creates a client from the host 10.0.0.`host` that is never evicted.
 pub(crate) fn client(all: &Arc<MemoryBudget>, host: u8) -> Arc<Client> {
@@ -30,7 +31,7 @@ fn evicted(client: &Client) -> bool {
 
 #[test]
 fn exhausted_budget_evicts_the_largest_connections_of_the_largest_host() {
-    let all = Arc::new(MemoryBudget::default());
+    let all = Arc::new(MemoryBudget::new(MAX_BYTES));
     let connect = |host: u8| all.connect(Some([10, 0, 0, host].into()));
     // The largest single connection does not belong to the host that uses the most memory.
     let honest = connect(1);
@@ -76,7 +77,7 @@ fn is_disconnected(connection: &Connection) -> bool {
 
 #[test]
 fn a_user_is_disconnected_by_name_or_at_its_limit_but_a_shared_connection_is_not() {
-    let all = Arc::new(MemoryBudget::default());
+    let all = Arc::new(MemoryBudget::new(MAX_BYTES));
     all.limit_user_connections(2);
     let connect = |users: &[&str]| {
         let connection = all.connect(None);
@@ -93,7 +94,7 @@ fn a_user_is_disconnected_by_name_or_at_its_limit_but_a_shared_connection_is_not
 
 #[test]
 fn each_request_of_a_connection_keeps_its_own_user() {
-    let client = client(&Arc::new(MemoryBudget::default()), 1);
+    let client = client(&Arc::new(MemoryBudget::new(MAX_BYTES)), 1);
     let requests = [(); 3].map(|()| Reservation::new(client.clone()));
     requests[0].serve(|| set_user("ann"));
     requests[1].serve(|| set_user("bob"));
@@ -103,7 +104,7 @@ fn each_request_of_a_connection_keeps_its_own_user() {
 
 #[test]
 fn a_lowered_budget_evicts_the_surplus() {
-    let all = Arc::new(MemoryBudget::default());
+    let all = Arc::new(MemoryBudget::new(MAX_BYTES));
     let clients: Vec<_> = (0..8).map(|_| all.connect(None)).collect();
     let _held: Vec<_> = clients.iter().map(|client| hold(&client.0, 40)).collect();
     all.resize(100 * MIB);
@@ -112,7 +113,7 @@ fn a_lowered_budget_evicts_the_surplus() {
 
 #[test]
 fn any_number_of_clients_may_have_a_small_request() {
-    let all = Arc::new(MemoryBudget::default());
+    let all = Arc::new(MemoryBudget::new(MAX_BYTES));
     let clients: Vec<_> = (0..MAX_FREE).map(|_| all.connect(None)).collect();
     let requests = clients.iter().map(|client| Reservation::begin(&client.0, []));
     let requests: Vec<_> = requests.map(|request| request.expect("within the limit")).collect();
@@ -124,7 +125,7 @@ fn any_number_of_clients_may_have_a_small_request() {
 
 #[test]
 fn a_host_with_many_small_clients_is_not_the_largest() {
-    let all = Arc::new(MemoryBudget::default());
+    let all = Arc::new(MemoryBudget::new(MAX_BYTES));
     let honest: Vec<_> = (0..10_000).map(|_| all.connect(Some([10, 0, 0, 1].into()))).collect();
     let requests = honest.iter().map(|client| Reservation::begin(&client.0, []));
     let _requests: Vec<_> = requests.map(|request| request.expect("within the limit")).collect();
@@ -136,7 +137,7 @@ fn a_host_with_many_small_clients_is_not_the_largest() {
 
 #[test]
 fn idle_connections_are_evicted_before_they_exhaust_memory() {
-    let all = Arc::new(MemoryBudget::default());
+    let all = Arc::new(MemoryBudget::new(MAX_BYTES));
     let mut connections: Vec<_> = (0..MAX_FREE).map(|_| all.connect(None)).collect();
     while !connections.iter().any(|connection| evicted(&connection.0)) {
         connections.extend((0..1000).map(|_| all.connect(None)));
@@ -147,7 +148,7 @@ fn idle_connections_are_evicted_before_they_exhaust_memory() {
 
 #[test]
 fn every_client_gets_a_fair_share_and_a_minimum() {
-    let all = Arc::new(MemoryBudget::default());
+    let all = Arc::new(MemoryBudget::new(MAX_BYTES));
     let greedy: Vec<_> = (0..8).map(|host| client(&all, host)).collect();
     let held: Vec<_> = greedy.iter().map(|client| hold(client, 1000)).collect();
     let counts: Vec<usize> = held.iter().map(Vec::len).collect();
@@ -169,7 +170,7 @@ fn a_host_is_an_ipv4_address_or_an_ipv6_prefix() {
 
 #[test]
 fn concurrent_requests_of_one_connection_never_make_the_total_negative() {
-    let all = Arc::new(MemoryBudget::default());
+    let all = Arc::new(MemoryBudget::new(MAX_BYTES));
     let client = client(&all, 1);
     std::thread::scope(|threads| {
         for _ in 0..2 {

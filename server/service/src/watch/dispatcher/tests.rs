@@ -142,7 +142,7 @@ async fn watches_that_receive_nothing_do_not_delay_the_events_of_another_client(
             gauges,
             &mut tasks,
         );
-        let clients = Arc::new(MemoryBudget::default());
+        let clients = Arc::new(MemoryBudget::new(512 << 20));
         let noisy = vec![WatchRequest { key: "noisy".into(), ..request }; 5000];
         let mut noisy = client(&clients, 1).serve(|| hub.watch(None, noisy));
         let quiet = vec![WatchRequest { key: "quiet".into(), ..WatchRequest::default() }];
