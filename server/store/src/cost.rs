@@ -33,13 +33,10 @@ const SORTED_KEY_WEIGHT: u64 = 8;
 const COMPARED_BYTES_PER_BYTE: u64 = 2;
 /// The approximate encoded size of an operation besides its keys and values.
 const FRAMING_BYTES: u64 = 8;
-/// The [margin](Cost::margin_bytes) for each operation whose work other writes can multiply. It is
-/// the price of comparing the keys that the writes in flight at one member can create.
-const MARGIN_BYTES: u64 = 256 << 10;
-/// The largest margin: the price of the most comparisons that an entry may make.
-const MAX_MARGIN_BYTES: u64 = MAX_COMPARED_KEYS as u64 * SCANNED_KEY_BYTES;
 /// Maximum number of keys that an estimate visits. For further keys, it assumes the worst.
 const MAX_VISITED_KEYS: usize = 1024;
+/// The same for the keys of a lease, which are only counted.
+const MAX_COUNTED_KEYS: usize = 1 << 15;
 
 /// The resources that a command uses, as estimated before it is proposed or counted afterwards.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -49,7 +46,7 @@ pub struct Cost {
     operations: u64,
     work: Work,
     acl_bytes: u64,
-    margin_bytes: u64,
+    uncertain_operations: u64,
     depends_on_state: bool,
 }
 
@@ -63,7 +60,6 @@ impl Cost {
         estimator.command(command);
         let mut cost = estimator.cost;
         cost.work.scanned_keys = cost.work.scanned_keys.min(MAX_COMPARED_KEYS as u64);
-        cost.margin_bytes = cost.margin_bytes.min(MAX_MARGIN_BYTES);
         cost
     }
 
@@ -84,7 +80,7 @@ impl Cost {
     /// Returns the cost of the same command, now that its `work` has been counted.
     #[must_use]
     pub fn settled(self, work: Work) -> Cost {
-        Cost { work, margin_bytes: 0, ..self }
+        Cost { work, uncertain_operations: 0, ..self }
     }
 
     /// The charge for the command, in bytes: the largest of its size in the log, the growth of the
@@ -111,10 +107,10 @@ impl Cost {
         self.acl_bytes
     }
 
-    /// The amount by which writes that are applied earlier may raise this estimate, in bytes.
-    /// Reserving it keeps a burst of commands from passing at the price of an empty range.
-    pub fn margin_bytes(&self) -> u64 {
-        self.margin_bytes
+    /// The number of operations whose work may be multiplied by the writes that are applied first,
+    /// such as the comparison of a range that is still empty.
+    pub fn uncertain_operations(&self) -> u64 {
+        self.uncertain_operations
     }
 
     /// Marks the estimate as [depending on the state](Self::depends_on_state). This is for commands
@@ -217,8 +213,8 @@ impl<'a> Estimator<'a> {
         self.cost.operations += 1;
     }
 
-    fn add_margin(&mut self, bytes: u64) {
-        self.cost.margin_bytes += bytes;
+    fn add_uncertain_operation(&mut self) {
+        self.cost.uncertain_operations += 1;
         self.cost.depends_on_state = true;
     }
 
@@ -266,13 +262,13 @@ impl<'a> Estimator<'a> {
             self.later_expiry();
         }
         if put.ignore_value {
-            self.add_margin(MARGIN_BYTES);
+            self.add_uncertain_operation();
             let copied = self.state.map(|state| copied_bytes(state.state().keys(), put));
             self.cost.work.added_bytes += copied.unwrap_or(0);
         }
     }
 
-    /// Prices a delete. It needs no margin, because a key can be deleted only once, and the write
+    /// Prices a delete. Its work is certain enough, because a key can be deleted only once, and the write
     /// in flight that creates the key has paid as much.
     fn delete(&mut self, DeleteRangeRequest { key, range_end, .. }: &DeleteRangeRequest) {
         self.operation(key.len() + range_end.len());
@@ -289,8 +285,8 @@ impl<'a> Estimator<'a> {
         self.operation(0);
         self.cost.depends_on_state = true;
         let Some(state) = self.state else { return };
-        let mut count = state.leased_keys(lease).take(MAX_VISITED_KEYS).count();
-        if count == MAX_VISITED_KEYS {
+        let mut count = state.leased_keys(lease).take(MAX_COUNTED_KEYS).count();
+        if count == MAX_COUNTED_KEYS {
             count = state.state().keys().leased_key_count();
         }
         self.add_tombstones(count, state.leased_keys(lease).map(Bytes::len));
@@ -317,7 +313,10 @@ impl<'a> Estimator<'a> {
             self.cost.work.scanned_keys += 1;
             return;
         }
-        self.add_margin(MARGIN_BYTES);
+        self.cost.depends_on_state = true;
+        if !compare.range_end.is_empty() {
+            self.add_uncertain_operation();
+        }
         let Some(state) = self.state else { return };
         let keys = state.state().keys();
         let records = keys.iter_latest(&Interval::parse(&compare.key, &compare.range_end));
@@ -367,7 +366,7 @@ impl<'a> Estimator<'a> {
         }
         if write.may_add_quota() {
             // A new quota takes a pass over its subtree.
-            self.add_margin(MARGIN_BYTES);
+            self.add_uncertain_operation();
             let nodes = self.state.map_or(0, |state| state.tree().node_count());
             self.cost.work.changed_keys += nodes as u64;
         }

@@ -28,6 +28,8 @@ const WRITE_BYTES: usize = 1 << 10;
 /// The weight of apply in a permit. Several threads share the work for an entry's bytes, but all
 /// later writes and linearizable reads wait for the one thread that applies it.
 const APPLY_WEIGHT: u64 = 2;
+/// The least that an [uncertain operation](Cost::uncertain_operations) takes of the window.
+const MARGIN_BYTES: u64 = 32 << 10;
 /// The amount by which the cost of a write may exceed its estimate without any consequence.
 pub(crate) const SMALL_BYTES: u64 = 4 << 10;
 /// Maximum time that a write waits for admission. It is then rejected, and is certainly not
@@ -53,7 +55,7 @@ pub(super) const POLICY: Policy = Policy {
 /// Returns the share of the capacity that a write takes while it is in flight.
 pub(crate) fn permit_bytes(cost: &Cost) -> usize {
     let apply_bytes = APPLY_WEIGHT * cost.apply_bytes();
-    WRITE_BYTES + cost.bytes().max(apply_bytes).max(cost.margin_bytes()) as usize
+    WRITE_BYTES + cost.bytes().max(apply_bytes).max(cost.uncertain_operations() * MARGIN_BYTES) as usize
 }
 
 /// The fair queue that admits the writes of all clients. Clones share the same queue.

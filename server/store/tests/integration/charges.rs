@@ -233,6 +233,17 @@ fn assert_close([estimate, settled, work]: [u64; 3]) {
     assert!(work <= 2 * estimate + 4096, "estimated {estimate} for {work}");
 }
 
+#[test]
+fn a_revocation_is_estimated_by_the_keys_of_its_own_lease() {
+    let (mut store, _) = filled(&[1; 2200]);
+    let revoke = Command::Leases(LeaseCommand::Revoke { id: LEASE });
+    let alone = Cost::estimate(&revoke, Some(&store.snapshot()));
+    apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: LEASE + 1, ttl_s: 60 }));
+    let other = PutRequest { key: "other".into(), lease: LEASE + 1, ..PutRequest::default() };
+    apply(&mut store, &Command::put(other));
+    assert_eq!(Cost::estimate(&revoke, Some(&store.snapshot())), alone);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
