@@ -11,9 +11,10 @@ def stock_program():
     return programs.go("bench", "./go-client")
 
 
-def stock(cluster, *arguments, member=None):
+def stock(cluster, *arguments, member=None, token=""):
     """Runs bench/go-client against all members, or against `member`, and returns its output."""
     env = {"CERTIFICATES": cluster.certificates.directory} if cluster.certificates else {}
+    env["TOKEN"] = token
     endpoints = member.url if member else cluster.endpoints
     return output(stock_program(), endpoints, *arguments, env=env)
 

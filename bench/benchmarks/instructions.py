@@ -3,11 +3,16 @@
 The counts are the sums for three members. Unlike CPU time, they hardly depend on the machine's
 speed, but those of single requests rise on a busy machine. They leave out the kernel and
 checkpoints. The members' profiles stay in target/instructions, for callgrind_annotate.
+
+The loads "as deployed" have mutual TLS, a token, and a connection from a second host. Their counts
+include the handshakes of eight connections.
 """
 
+import http.client
 import json
 import re
 import shutil
+import ssl
 
 from bench.generators import stock, stock_program
 from bench.rounds import logs_on_failure, table
@@ -28,6 +33,8 @@ LOADS = [
     ("put", 1, 200),
     ("get", 1, 200),
 ]
+DEPLOYED_LOADS = [("put", 256, 8), ("get", 256, 8), ("put", 1, 200)]
+SECOND_HOST = "127.3.0.1"
 FLAGS = [
     "--worker-threads=1",
     # Heartbeats would make the counts depend on the duration.
@@ -67,18 +74,47 @@ def measure(sandbox):
     programs.debian("valgrind")
     stock_program()
     shutil.rmtree(PROFILES, ignore_errors=True)
+    return measure_cluster(sandbox, is_deployed=False) | measure_cluster(sandbox, is_deployed=True)
+
+
+def measure_cluster(sandbox, *, is_deployed):
     valgrind = ["valgrind", "--tool=callgrind", "--instr-atstart=no", "--compress-strings=no"]
     valgrind += [f"--callgrind-out-file={sandbox.path}/callgrind.%p", vgdb_prefix(sandbox)]
-    cluster = Cluster(sandbox, 3, *FLAGS, command=[*valgrind, *server_command("tenure")]).start()
+    command = [*valgrind, *server_command("tenure")]
+    prefix, suffix = ("d", ", as deployed") if is_deployed else ("n", "")
+    cluster = Cluster(sandbox, 3, *FLAGS, command=command, tls=is_deployed, prefix=prefix).start()
     # A request at a follower takes the longest path.
     follower = next(filter(is_follower, cluster.members))
+    client = {"member": follower, "token": log_in(cluster, follower) if is_deployed else ""}
     # These puts create all 10,240 keys.
-    stock(cluster, "bursts", "put", 256, 40, member=follower)
+    stock(cluster, "bursts", "put", 256, 40, **client)
     callgrind(cluster, "instrumentation", "on")
-    return {
-        f"{kind} in bursts of {burst}": count(cluster, follower, kind, burst, bursts)
-        for kind, burst, bursts in LOADS
+    counts = {
+        f"{kind} in bursts of {burst}{suffix}": count(cluster, client, kind, burst, bursts)
+        for kind, burst, bursts in (DEPLOYED_LOADS if is_deployed else LOADS)
     }
+    cluster.kill()
+    return counts
+
+
+def log_in(cluster, member):
+    """Enables authentication, and returns a token from a second host, which stays connected."""
+    for user in ("root", "app"):
+        cluster.ctl("user", "add", f"{user}:secret")
+        cluster.ctl("role", "add", user)
+        cluster.ctl("user", "grant-role", user, user)
+    cluster.ctl("role", "grant-permission", "app", "readwrite", "/", "--prefix")
+    cluster.ctl("auth", "enable")
+    tls = ssl.create_default_context(cafile=cluster.certificates.ca)
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    tls.load_cert_chain(cluster.certificates.cert, cluster.certificates.key)
+    second = http.client.HTTPSConnection(
+        member.address, context=tls, source_address=(SECOND_HOST, 0)
+    )
+    cluster.sandbox.callback(second.close)
+    login = json.dumps({"name": "app", "password": "secret"})
+    second.request("POST", "/v3/auth/authenticate", login, {"Content-Type": "application/json"})
+    return json.load(second.getresponse())["token"]
 
 
 def is_follower(member):
@@ -96,11 +132,11 @@ def callgrind(cluster, *command):
         run("vgdb", vgdb_prefix(cluster.sandbox), f"--pid={member.process.pid}", *command)
 
 
-def count(cluster, follower, kind, burst, bursts):
+def count(cluster, client, kind, burst, bursts):
     callgrind(cluster, "zero")
-    stock(cluster, "bursts", kind, burst, bursts, member=follower)
+    stock(cluster, "bursts", kind, burst, bursts, **client)
     callgrind(cluster, "dump")
-    directory = PROFILES / f"{kind}-{burst}"
+    directory = PROFILES / f"{kind}-{burst}-{cluster.scheme}"
     directory.mkdir(parents=True)
     for path in cluster.sandbox.path.glob("callgrind.*.*"):
         shutil.move(path, directory)

@@ -31,7 +31,7 @@ const (
 var logger = must(zap.NewProduction())
 
 func connect(endpoint string) *etcd.Client {
-	config := etcd.Config{Endpoints: []string{endpoint}, Logger: logger}
+	config := etcd.Config{Endpoints: []string{endpoint}, Logger: logger, Token: os.Getenv("TOKEN")}
 	if directory := os.Getenv("CERTIFICATES"); directory != "" {
 		files := transport.TLSInfo{
 			TrustedCAFile: filepath.Join(directory, "ca.crt"),

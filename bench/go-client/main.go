@@ -39,7 +39,8 @@
 //	    repeats the saved puts
 //
 // PIDS are the servers' process ids, separated by commas. If CERTIFICATES names a directory with
-// ca.crt, leaf.crt and leaf.key, the clients connect with mutual TLS. Any error ends the program.
+// ca.crt, leaf.crt and leaf.key, the clients connect with mutual TLS. They log in with TOKEN, if
+// that is set. Any error ends the program.
 package main
 
 import (
