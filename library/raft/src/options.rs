@@ -94,7 +94,7 @@ impl Default for Options {
             max_append_bytes: 1 << 20,
             max_inflight_messages: 1024,
             max_inflight_bytes: 512 << 20,
-            max_uncommitted_bytes: 64 << 20,
+            max_uncommitted_bytes: Options::DEFAULT_MAX_UNCOMMITTED_BYTES,
             max_command_bytes: 2 << 20,
             max_apply_bytes: 4 << 20,
             max_recent_bytes: 32 << 20,
@@ -109,6 +109,9 @@ impl Default for Options {
 }
 
 impl Options {
+    /// The default of [`Self::max_uncommitted_bytes`].
+    pub const DEFAULT_MAX_UNCOMMITTED_BYTES: usize = 64 << 20;
+
     /// Validates the options.
     ///
     /// # Errors

@@ -36,8 +36,6 @@ pub struct Kv {
     /// Counts of the key operations that this member has applied since it started. They are not
     /// part of the replicated state.
     operations: OperationCounts,
-    /// The number of applied commands that took little work, and that another member had proposed.
-    light_remote_commands: u64,
     max_inline_keys: usize,
     /// The state of an offline log replay that continues even if values cannot be read; `None` in
     /// normal operation.
@@ -110,7 +108,6 @@ impl Kv {
             store,
             storage: Storage::default(),
             operations: OperationCounts::default(),
-            light_remote_commands: 0,
             max_inline_keys: MAX_INLINE_KEYS,
             salvage: None,
             keep_leases: false,
@@ -188,12 +185,6 @@ impl Kv {
         self.operations
     }
 
-    /// The number of commands of other members' clients that this member has applied since it
-    /// started, counting only those that took little work.
-    pub fn light_remote_commands(&self) -> u64 {
-        self.light_remote_commands
-    }
-
     /// Statistics of this member's value files.
     pub fn value_status(&self) -> ValueStatus {
         self.storage.status(&self.store)
@@ -222,7 +213,6 @@ impl Kv {
             context.keep_output(kept);
         }
         self.operations += self.store.take_operations();
-        self.light_remote_commands += u64::from(!context.is_awaited && written.work.is_light());
         if let Some(garbage) = self.store.take_garbage() {
             context.drop_in_background(garbage);
         }

@@ -78,24 +78,12 @@ pub enum AuthError {
 pub enum Limit {
     /// The memory budget for clients.
     ClientMemory,
-    /// The limit on the size of the writes in flight.
+    /// The time for which a write waits for its turn while no other write is executed.
     Writes,
     /// The write rate of the client's user, or the growth rate of a prefix with a quota.
     WriteRate,
     /// The limit on this member's pending proposals, or on the leader's uncommitted entries.
     Proposals,
-    /// The limit on large reads that run on the blocking pool or wait for it.
-    Reads,
-    /// The limit on large responses that are being sent or wait to be sent.
-    Responses,
-    /// The limit on running and waiting hash computations over the whole store.
-    Hashes,
-    /// The limit on running and waiting password checks.
-    Passwords,
-    /// The limit on backup snapshots that are being sent.
-    Backups,
-    /// The limit on pipelined lease renewals.
-    Renewals,
     /// The limit on the time for which a client may stall while sending a request or reading a
     /// response.
     Stall,
@@ -109,12 +97,6 @@ impl Limit {
             Limit::Writes => "writes",
             Limit::WriteRate => "write_rate",
             Limit::Proposals => "proposals",
-            Limit::Reads => "large_reads",
-            Limit::Responses => "large_responses",
-            Limit::Hashes => "hashes",
-            Limit::Passwords => "passwords",
-            Limit::Backups => "backups",
-            Limit::Renewals => "renewals",
             Limit::Stall => "stall",
         }
     }

@@ -16,15 +16,12 @@ use tokio::task::JoinSet;
 use crate::activity::{RecordOptions, Recorder};
 use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::connections::Connections;
-use crate::admission::fair_queue::{FairQueue, Policy};
+use crate::admission::fair_queue::FairQueue;
 use crate::admission::memory_budget::MemoryBudget;
-use crate::admission::write_admission::WriteAdmission;
-use crate::admission::write_rates::WriteRates;
-use crate::admission::write_window::{DelayReporter, WriteWindow};
+use crate::admission::writes::WriteAdmission;
 use crate::auth::jwt::Jwt;
 use crate::auth::passwords::{Passwords, RootPassword};
 use crate::auth::tokens::AcceptedTokens;
-use crate::error::Limit;
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::fitness::{Draining, Fitness};
 use crate::member::key_space::{KeyOptions, KeySpace};
@@ -164,9 +161,9 @@ impl Running {
         let state = PublishedState::default();
         let (tree_feed, tree_updates) = TreeFeed::new(metrics.zookeeper.clone());
         let (publish_endings, ending_notices) = mpsc::unbounded_channel();
-        let writes = WriteAdmission::new();
-        let write_window = WriteWindow::new(&writes.queue, options.election_timeout);
-        let write_rates = Arc::new(WriteRates::default());
+        let request_timeout = Duration::from_micros(recovered.replica().request_timeout_us());
+        let writes = Arc::new(WriteAdmission::new(options.election_timeout, request_timeout));
+        tasks.spawn(writes.clone().keep_time());
         let has_long_acls = Arc::<AtomicBool>::default();
         let key_space = Arc::new(KeySpace::new(options.idempotency_keys));
         let (no_space, warnings) = NoSpaceAlarm::new();
@@ -180,8 +177,7 @@ impl Running {
             publish_lost_count,
             compaction_hashes.clone(),
             pool.clone(),
-            DelayReporter::new(write_window.clone(), writes.queue.clone()),
-            write_rates.clone(),
+            writes.clone(),
             has_long_acls.clone(),
             key_space.clone(),
             no_space.warnings.clone(),
@@ -191,7 +187,6 @@ impl Running {
         let member = recovered.start(publisher)?;
         let shares = Shares::new(options.memory_budget_bytes, store.index_bytes());
         let memory = Arc::new(MemoryBudget::new(shares.clients));
-        let renewal_policy = Policy::permits(Limit::Renewals, MAX_PIPELINED_RENEWALS, usize::MAX);
         let connections =
             Connections::new(options.max_connections, memory.clone(), metrics.connections.clone());
         let (predecessor, renewal_metrics) =
@@ -206,7 +201,7 @@ impl Running {
             state,
             reads: ReadBatches::new(),
             renewals: renewals::start(member.clone(), predecessor, renewal_metrics, &mut tasks),
-            renewal_permits: FairQueue::new(renewal_policy),
+            renewal_permits: FairQueue::new(MAX_PIPELINED_RENEWALS, 0),
             member,
             metrics,
             recorder: Recorder::new(host.clone(), options.records.clone(), options.slow_request),
@@ -221,8 +216,6 @@ impl Running {
             auth_readiness,
             pool,
             writes,
-            write_window,
-            write_rates,
             has_long_acls,
             key_space,
             index_bytes,

@@ -15,9 +15,7 @@ use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::connections::Connections;
 use crate::admission::fair_queue::FairQueue;
 use crate::admission::memory_budget::MemoryBudget;
-use crate::admission::write_admission::WriteAdmission;
-use crate::admission::write_rates::WriteRates;
-use crate::admission::write_window::WriteWindow;
+use crate::admission::writes::WriteAdmission;
 use crate::auth::jwt::Jwt;
 use crate::auth::passwords::Passwords;
 use crate::auth::tokens::AcceptedTokens;
@@ -67,9 +65,7 @@ pub(crate) struct Shared {
     pub(crate) pool: Arc<BlockingPool>,
     pub(crate) values: ValueReader,
     pub(crate) lost_values: watch::Receiver<Arc<[LostValue]>>,
-    pub(crate) writes: WriteAdmission,
-    pub(crate) write_window: Arc<WriteWindow>,
-    pub(crate) write_rates: Arc<WriteRates>,
+    pub(crate) writes: Arc<WriteAdmission>,
     /// Whether checking the ACL of some znode may take much longer than changing the znode.
     pub(crate) has_long_acls: Arc<AtomicBool>,
     pub(crate) key_space: Arc<KeySpace>,
@@ -312,17 +308,9 @@ impl Service {
 
     /// Returns the number of requests that were rejected at each limit since the member started.
     pub fn refusals(&self) -> Vec<(Limit, u64)> {
-        let Shared { pool, writes, renewal_permits, memory, refused_proposals, .. } = &*self.shared;
-        let queues = pool
-            .queues()
-            .into_iter()
-            .chain([&writes.queue, renewal_permits])
-            .map(FairQueue::refusals);
+        let Shared { writes, memory, refused_proposals, .. } = &*self.shared;
         let proposals = (Limit::Proposals, refused_proposals.load(Ordering::Relaxed));
-        queues
-            .chain(memory.refusals())
-            .chain([proposals, self.shared.write_rates.refusals()])
-            .collect()
+        writes.refusals().into_iter().chain(memory.refusals()).chain([proposals]).collect()
     }
 
     /// The ids of the member and its cluster.
@@ -400,7 +388,7 @@ impl Service {
 
     /// Returns the first of a client's names for which root has set a write rate, and that rate.
     pub fn write_rate<'a>(&self, origin: &'a Origin) -> Option<(&'a str, QuotaLimits)> {
-        self.shared.write_rates.find(origin.user_names())
+        self.shared.writes.find_rate(origin.user_names())
     }
 
     /// The limits on client connections.

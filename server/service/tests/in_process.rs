@@ -10,6 +10,7 @@ use tenure_replica::Failure;
 use tenure_runtime::Host;
 use tenure_runtime::simulation::SimulatedWorld;
 use tenure_runtime::unstable::RecoveredMember;
+use tenure_service::admission::memory_budget::Reservation;
 use tenure_service::{
     AuthError, AutoCompaction, Error, HeldLock, Limit, Options, Running, Service,
 };
@@ -208,10 +209,11 @@ fn a_refusal_names_its_limit_and_is_counted_under_it() {
     run(Options::default(), async |service| {
         let too_large = service.execute(put("k", 0), service.max_request_bytes() + 1).await;
         assert_eq!(too_large.err(), Some(Failure::TooLarge.into()));
-        let permits: Vec<_> = std::iter::from_fn(|| service.pool().backup_permit().ok()).collect();
-        assert_eq!(service.pool().backup_permit().err(), Some(Error::Overloaded(Limit::Backups)));
+        let reserved = Reservation::new(service.memory().client(None));
+        let limit_bytes = service.memory().usage().limit;
+        assert_eq!(reserved.take(limit_bytes), Err(Error::Overloaded(Limit::ClientMemory)));
         let refused: Vec<_> =
             service.refusals().into_iter().filter(|&(_, count)| count > 0).collect();
-        assert_eq!((permits.len(), refused), (3, vec![(Limit::Backups, 2)]));
+        assert_eq!(refused, [(Limit::ClientMemory, 1)]);
     });
 }

@@ -12,11 +12,3 @@ pub struct Work {
     /// The bytes by which the state grows, including its history.
     pub added_bytes: u64,
 }
-
-impl Work {
-    /// Whether the work is about that of a small put, a lock or a lease renewal.
-    pub fn is_light(&self) -> bool {
-        self.changed_keys + self.scanned_keys <= 16
-            && self.compared_bytes + self.added_bytes <= 16 << 10
-    }
-}

@@ -161,6 +161,11 @@ impl Replica {
         self.stalls_at() <= self.shared.now
     }
 
+    /// The time after which a request fails, in microseconds.
+    pub fn request_timeout_us(&self) -> u64 {
+        self.shared.options.request_timeout_us
+    }
+
     pub(super) fn stalls_at(&self) -> Time {
         let timeout_us = self.shared.options.request_timeout_us;
         self.slot.lent_since().map_or(Time::NEVER, |since| since.after(timeout_us))

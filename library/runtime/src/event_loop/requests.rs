@@ -62,8 +62,11 @@ pub(crate) struct ChangeRequest {
 /// The caller that waits for a proposal.
 pub(crate) struct Proposer {
     pub(crate) reply: oneshot::Sender<Result<AnyOutput, ProposeError>>,
-    pub(crate) guard: Option<Box<dyn Send>>,
+    pub(crate) on_outcome: Option<OnOutcome>,
 }
+
+/// A function that gets the outcome of a proposal, even if the caller no longer waits.
+pub(crate) type OnOutcome = Box<dyn FnOnce(&Result<AnyOutput, ProposeError>) + Send>;
 
 /// A response that is ready to be delivered.
 pub(crate) enum Response {
@@ -205,8 +208,11 @@ async fn distribute(mut ready: mpsc::UnboundedReceiver<Vec<Response>>) {
     while let Some(batch) = ready.recv().await {
         for response in batch {
             match response {
-                Response::Proposal(Proposer { reply, guard }, outcome) => {
-                    drop((reply.send(outcome), guard));
+                Response::Proposal(Proposer { reply, on_outcome }, outcome) => {
+                    if let Some(on_outcome) = on_outcome {
+                        on_outcome(&outcome);
+                    }
+                    drop(reply.send(outcome));
                 }
                 Response::Other(response) => response.deliver(),
             }

@@ -1,10 +1,11 @@
 //! Sends a file to a client in chunks, while another thread generates it.
 
 use prost::Message;
-use tenure_service::admission::blocking_pool::{BlockingPool, spawn_low_priority};
+use tenure_service::Error;
+use tenure_service::admission::blocking_pool::spawn_low_priority;
+use tenure_service::admission::fair_queue::Permit;
 use tenure_service::admission::memory_budget::Reservation;
 use tenure_service::admission::stall_timeout::{MAX_STALL, StallTimeout};
-use tenure_service::{Error, Limit};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -30,10 +31,9 @@ pub(crate) type Sink<'a, T> = &'a mut dyn FnMut(T) -> Result<(), Error>;
 /// Until it is sent, a state retains everything that has been overwritten or deleted since. The
 /// transfer is therefore aborted if the client falls below a minimum rate.
 pub(crate) fn stream<T: Message + 'static>(
-    pool: &BlockingPool,
+    permit: Permit,
     write: impl FnOnce(Sink<'_, T>) -> Result<(), Error> + Send + 'static,
 ) -> Result<Chunks<T>, Error> {
-    let permit = pool.backup_permit()?;
     let (chunks, stream) = mpsc::channel(QUEUED_CHUNKS);
     let final_status = chunks.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
     let runtime = Handle::current();
@@ -61,6 +61,6 @@ pub(crate) fn stream<T: Message + 'static>(
         }
         drop(permit);
     });
-    started.map_err(|_| Error::Overloaded(Limit::Backups))?;
+    started.map_err(|error| Error::Internal(format!("cannot start a thread: {error}")))?;
     Ok(ReceiverStream::new(stream))
 }

@@ -18,7 +18,7 @@ use tenure_bolt::{Bucket, File, Pairs};
 use tenure_kv::UnreadableValue;
 use tenure_replica::SavedKeys;
 use tenure_service::Error;
-use tenure_service::admission::blocking_pool::BlockingPool;
+use tenure_service::admission::fair_queue::Permit;
 use tenure_store::{Event, EventKind, Revision, Snapshot, Value};
 
 use super::chunks::{self, CHUNK_BYTES, Chunks};
@@ -35,13 +35,13 @@ pub(crate) type SnapshotStream = Chunks<SnapshotResponse>;
 
 /// Starts a thread that sends `state` as a snapshot file, and returns the response stream.
 pub(crate) fn stream(
-    pool: &BlockingPool,
+    permit: Permit,
     state: Snapshot,
     keys: SavedKeys,
     raft_term: u64,
     read: ReadValue,
 ) -> Result<SnapshotStream, Error> {
-    chunks::stream(pool, move |send| write(&state, keys, raft_term, read, send))
+    chunks::stream(permit, move |send| write(&state, keys, raft_term, read, send))
 }
 
 /// Passes the snapshot file to `send` in chunks, followed by its SHA-256 checksum.
@@ -321,34 +321,4 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
         Bucket { name: "members_removed", pairs: few(Vec::new()) },
     ];
     buckets.into_iter().chain(quotas).chain(znodes).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use tenure_service::admission::memory_budget::MemoryBudget;
-    use tenure_store::{Command, PutRequest, Store};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_stalled_snapshot_reader_does_not_block_others() {
-        let mut store = Store::new();
-        let put = PutRequest {
-            key: "k".into(),
-            value: vec![7; 1_000_000].into(),
-            ..PutRequest::default()
-        };
-        assert!(store.apply(1, &Command::put(put)).result.is_ok());
-        let pool = BlockingPool::start().expect("threads");
-        let all = Arc::new(MemoryBudget::new(512 << 20));
-        let begin = |host: u8| {
-            all.client(Some([10, 0, 0, host].into())).serve(|| {
-                let read: ReadValue = Box::new(|_| unreachable!("it is in memory"));
-                stream(&pool, store.snapshot(), SavedKeys::default(), 1, read)
-            })
-        };
-        let held: Vec<_> = std::iter::from_fn(|| begin(1).ok()).collect();
-        assert!(held.len() > 1);
-        assert!(begin(2).is_ok());
-    }
 }

@@ -158,6 +158,16 @@ impl Chunks {
         self.len
     }
 
+    /// The approximate memory of the parts that are prepared already, in bytes.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let held_bytes = |segment: &Segment| match segment {
+            Segment::Encoded(bytes) => bytes.len(),
+            Segment::Pairs { pairs, .. } => pairs.list_bytes(),
+            Segment::Deferred { .. } => 0,
+        };
+        self.segments.iter().map(|segment| size_of::<Segment>() + held_bytes(segment)).sum()
+    }
+
     /// Returns the next chunk, or `None` at the end of the message. A chunk has at most `at_most`
     /// bytes, except that its last key-value pair may exceed the limit.
     pub(crate) fn next_chunk(

@@ -12,7 +12,6 @@ use axum::body::{Bytes, HttpBody};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Frame;
 use tenure_api::ApiError;
-use tenure_service::admission::write_admission::with_deadline;
 use tenure_service::{Draining, Fitness};
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 use tonic::body::Body;
@@ -121,7 +120,7 @@ impl Cancellation {
     ) -> Response<Body> {
         let response = match self.deadline {
             None => Ok(response.await),
-            Some(deadline) => timeout_at(deadline, with_deadline(deadline, response)).await,
+            Some(deadline) => timeout_at(deadline, response).await,
         };
         let Ok(response) = response else { return expired().into_http() };
         response.map(|body| {

@@ -6,7 +6,7 @@
 //! reading, its stream is reset after the stall timeout.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,7 +14,6 @@ use axum::http::Response;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use tenure_service::admission::blocking_pool::BlockingPool;
-use tenure_service::admission::fair_queue::Permit;
 use tenure_service::admission::response_stream::{self, ResponseStream, Source};
 use tenure_service::admission::stall_timeout::MAX_STALL;
 use tenure_service::{Error, Service};
@@ -27,17 +26,24 @@ use crate::grpc::unary::{ok_trailers, put_prefix};
 /// The size of a chunk: much larger than a packet, but small enough to take little memory.
 const CHUNK_BYTES: usize = 128 << 10;
 
+/// A write-once cell for an encoded body that identical requests share. It is set to `None` if the
+/// response cannot be shared.
+pub(crate) type SharedBody = Arc<OnceLock<Option<Bytes>>>;
+
 /// A response extension that carries a chunked body from a handler to [`unfold`].
 #[derive(Clone)]
 pub(crate) struct LargeResponse(Arc<Mutex<Option<LargeBody>>>);
 
 impl LargeResponse {
-    /// Creates a response whose chunks are encoded on the blocking pool. `permit` is held until
-    /// that work ends.
-    pub(crate) fn new(service: &Service, chunks: Chunks, permit: Permit) -> LargeResponse {
+    /// Creates a response whose chunks are encoded on the blocking pool, unless they are `shared`.
+    pub(crate) fn new(
+        service: &Service,
+        chunks: Chunks,
+        shared: Option<SharedBody>,
+    ) -> LargeResponse {
         let values = service.values().clone();
-        let message = Message { chunks, read: Box::new(move |value| values.read(value)) };
-        let body = LargeBody::new(service.pool(), message, permit, MAX_STALL);
+        let message = Message::new(chunks, Box::new(move |value| values.read(value)), shared);
+        let body = LargeBody::new(service.pool(), message, MAX_STALL);
         LargeResponse(Arc::new(Mutex::new(Some(body))))
     }
 
@@ -64,13 +70,32 @@ pub(crate) fn unfold(mut response: Response<Body>) -> Response<Body> {
 struct Message {
     chunks: Chunks,
     read: ReadValue,
+    /// The most memory that `chunks` has held. The start of a buffer is freed only with its end.
+    peak_bytes: usize,
+    /// The cell that the chunks are from. Its holders divide the charge for them.
+    shared: Option<SharedBody>,
+}
+
+impl Message {
+    fn new(chunks: Chunks, read: ReadValue, shared: Option<SharedBody>) -> Message {
+        Message { peak_bytes: chunks.held_bytes(), chunks, read, shared }
+    }
 }
 
 impl Source for Message {
     type Chunk = Bytes;
 
     fn next_chunk(&mut self) -> Result<Option<Bytes>, Error> {
-        self.chunks.next_chunk(CHUNK_BYTES, &self.read)
+        let chunk = self.chunks.next_chunk(CHUNK_BYTES, &self.read);
+        self.peak_bytes = self.peak_bytes.max(self.chunks.held_bytes());
+        chunk
+    }
+
+    fn held_bytes(&self) -> usize {
+        match &self.shared {
+            Some(shared) => self.peak_bytes / Arc::strong_count(shared),
+            None => self.peak_bytes + CHUNK_BYTES,
+        }
     }
 
     fn is_ready(&self) -> bool {
@@ -99,14 +124,9 @@ struct LargeBody {
 }
 
 impl LargeBody {
-    fn new(
-        pool: &Arc<BlockingPool>,
-        message: Message,
-        permit: Permit,
-        stall_timeout: Duration,
-    ) -> LargeBody {
+    fn new(pool: &Arc<BlockingPool>, message: Message, stall_timeout: Duration) -> LargeBody {
         let left_bytes = message.left_bytes();
-        let chunks = response_stream::send(message, pool, Some(permit), stall_timeout);
+        let chunks = response_stream::send(message, pool, stall_timeout);
         LargeBody { chunks, next: Next::Prefix, left_bytes }
     }
 
@@ -165,7 +185,6 @@ mod tests {
     use crate::convert::Responder;
 
     const RESPONDER: Responder = Responder { cluster_id: 1, member_id: 2, raft_term: 3 };
-    const SOON: Duration = Duration::from_millis(50);
 
     /// Returns the result of a range read: 1,000 key-value pairs, about one megabyte in total.
     fn selection() -> Selection {
@@ -180,11 +199,10 @@ mod tests {
         store.snapshot().select(&all).expect("the latest revision")
     }
 
-    async fn body(pool: &Arc<BlockingPool>, stall_timeout: Duration) -> LargeBody {
-        let permit = pool.response_permit().await.expect("it is free");
+    fn body(pool: &Arc<BlockingPool>, stall_timeout: Duration) -> LargeBody {
         let chunks = Chunks::range(RESPONDER, selection()).expect("it is short enough");
         let read = Box::new(|_: &_| unreachable!("all values are in memory"));
-        LargeBody::new(pool, Message { chunks, read }, permit, stall_timeout)
+        LargeBody::new(pool, Message::new(chunks, read, None), stall_timeout)
     }
 
     async fn frame(body: &mut LargeBody) -> Option<Result<Frame<Bytes>, Status>> {
@@ -194,7 +212,7 @@ mod tests {
     #[tokio::test]
     async fn frames_form_one_grpc_message_followed_by_trailers() {
         let pool = BlockingPool::start().expect("threads");
-        let mut body = body(&pool, MAX_STALL).await;
+        let mut body = body(&pool, MAX_STALL);
         let mut data = Vec::new();
         let mut frames = 0;
         let mut trailers = None;
@@ -218,33 +236,5 @@ mod tests {
             Some(&b"0"[..])
         );
         assert!(body.is_end_stream());
-    }
-
-    #[tokio::test]
-    async fn unread_response_times_out_and_releases_its_permit() {
-        let pool = BlockingPool::start().expect("threads");
-        let mut body = body(&pool, SOON).await;
-        assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));
-        assert!(frame(&mut body).await.is_some_and(|chunk| chunk.is_ok()));
-        assert_eq!(pool.responses_in_flight(), 1);
-        while pool.responses_in_flight() > 0 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        assert!(frame(&mut body).await.is_some_and(|made_before| made_before.is_ok()));
-        let late =
-            frame(&mut body).await.expect("an end").map(drop).map_err(|status| status.code());
-        assert_eq!(late, Err(tonic::Code::DeadlineExceeded));
-        assert!(frame(&mut body).await.is_none());
-    }
-
-    #[tokio::test]
-    async fn a_cancelled_request_releases_its_permit() {
-        let pool = BlockingPool::start().expect("threads");
-        let mut body = body(&pool, MAX_STALL).await;
-        assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));
-        drop(body);
-        while pool.responses_in_flight() > 0 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
     }
 }

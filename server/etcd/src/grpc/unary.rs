@@ -16,14 +16,14 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
 
+use crate::grpc::oversize;
 use crate::grpc::request_body::PREFIX_BYTES;
 use crate::grpc::response_body::Call;
 
-/// Reads a request, passes it to `handler`, and encodes the response. `admit` is called with the
-/// message's declared length as each chunk arrives, and may reject the request.
+/// Reads a request of at most `max_bytes`, passes it to `handler`, and encodes the response.
 pub(crate) fn call<B, In, Out, F>(
     request: Request<B>,
-    admit: impl FnMut(usize) -> Result<(), Status> + Send + 'static,
+    max_bytes: usize,
     handler: impl FnOnce(tonic::Request<In>) -> F + Send + 'static,
 ) -> Call
 where
@@ -36,7 +36,7 @@ where
     let metadata = MetadataMap::from_headers(head.headers);
     let extensions = head.extensions;
     Box::pin(async move {
-        let message = match read(&mut body, admit).await {
+        let message = match read(&mut body, max_bytes).await {
             Ok(message) => message,
             Err(status) => return Ok(status.into_http()),
         };
@@ -46,10 +46,7 @@ where
 }
 
 /// Reads a body to its end, and returns its first message.
-async fn read<B, In>(
-    body: &mut B,
-    mut admit: impl FnMut(usize) -> Result<(), Status>,
-) -> Result<In, Status>
+async fn read<B, In>(body: &mut B, max_bytes: usize) -> Result<In, Status>
 where
     B: HttpBody<Data = Bytes, Error = Status> + Unpin,
     In: Message + Default,
@@ -61,7 +58,7 @@ where
             && length.is_none()
         {
             bytes.extend_from_slice(&data);
-            length = whole_length(&bytes, &mut admit)?;
+            length = whole_length(&bytes, max_bytes)?;
         }
     }
     let length = length
@@ -72,11 +69,8 @@ where
 }
 
 /// Returns the length of the first message in `bytes`, or `None` if the message is still
-/// incomplete. Fails if the message is compressed, or if `admit` rejects it.
-fn whole_length(
-    bytes: &[u8],
-    mut admit: impl FnMut(usize) -> Result<(), Status>,
-) -> Result<Option<usize>, Status> {
+/// incomplete. Fails if the message is compressed, or too long.
+fn whole_length(bytes: &[u8], max_bytes: usize) -> Result<Option<usize>, Status> {
     let Some((&[compression, length @ ..], rest)) = bytes.split_first_chunk::<PREFIX_BYTES>()
     else {
         return Ok(None);
@@ -87,7 +81,7 @@ fn whole_length(
             "the message is compressed, but the request has no grpc-encoding",
         ));
     }
-    admit(length)?;
+    oversize::check(length, max_bytes)?;
     Ok((rest.len() >= length).then_some(length))
 }
 
@@ -152,7 +146,6 @@ mod tests {
     use tonic_prost::ProstDecoder;
 
     use super::*;
-    use crate::grpc::oversize;
 
     const MAX_BYTES: usize = 8;
 
@@ -182,8 +175,7 @@ mod tests {
                 Err(status) => Err(oversize::to_etcd_status(&status).unwrap_or(status).code()),
             };
             for chunk_bytes in 1..20 {
-                let admit = |length| oversize::check(length, MAX_BYTES);
-                let found = read(&mut in_chunks(bytes, chunk_bytes), admit).await;
+                let found = read(&mut in_chunks(bytes, chunk_bytes), MAX_BYTES).await;
                 assert_eq!(
                     found.map_err(|status| status.code()),
                     expected,

@@ -230,32 +230,21 @@ impl Services {
         let handlers = self.handlers.clone();
         let max_bytes = self.max_message_bytes;
         let identified_at = request.extensions().get::<Arc<Caller>>().map(|_| Instant::now());
-        let fits = move |length| oversize::check(length, max_bytes);
-        let is_admitted = || {
-            let writes = self.handle.service.writes().clone();
-            let mut is_first_chunk = true;
-            move |length| {
-                fits(length)?;
-                writes
-                    .check_arriving(length, std::mem::take(&mut is_first_chunk))
-                    .map_err(to_status)
-            }
-        };
         let uncompressed_kv_method = if compat::is_plain(request.headers()) {
             request.uri().path().strip_prefix("/etcdserverpb.KV/")
         } else {
             None
         };
         match uncompressed_kv_method {
-            Some("Range") => unary::call(request, fits, move |mut it| async move {
+            Some("Range") => unary::call(request, max_bytes, move |mut it| async move {
                 still_identified(&handlers.handle, &mut it, identified_at).await?;
                 Box::pin(handlers.kv.range(it)).await
             }),
-            Some("Put") => unary::call(request, is_admitted(), move |mut it| async move {
+            Some("Put") => unary::call(request, max_bytes, move |mut it| async move {
                 still_identified(&handlers.handle, &mut it, identified_at).await?;
                 Box::pin(handlers.kv.put(it)).await
             }),
-            Some("Txn") => unary::call(request, is_admitted(), move |mut it| async move {
+            Some("Txn") => unary::call(request, max_bytes, move |mut it| async move {
                 still_identified(&handlers.handle, &mut it, identified_at).await?;
                 Box::pin(handlers.kv.txn(it)).await
             }),

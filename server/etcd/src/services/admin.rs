@@ -110,6 +110,7 @@ impl AdminService {
     ) -> Result<Response<Chunks<pb::ExportZnodesResponse>>, Status> {
         let service = self.service_for(&request)?;
         let pb::ExportZnodesRequest { hand_back, expire_sessions } = request.into_inner();
+        let permit = service.pool().backup_permit().await;
         let mut tree = service.all_znodes().await.map_err(to_status)?;
         if tree.migration() != Migration::HandedBack {
             if !tree.is_populated() {
@@ -127,7 +128,7 @@ impl AdminService {
             }
         }
         let write = move |send: Sink<'_, _>| zookeeper_snapshot::write(&tree, send);
-        Ok(Response::new(chunks::stream(service.pool(), write).map_err(to_status)?))
+        Ok(Response::new(chunks::stream(permit, write).map_err(to_status)?))
     }
 
     pub(crate) async fn set_quota(

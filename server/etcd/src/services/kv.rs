@@ -144,10 +144,10 @@ impl KvService {
                 read_value,
                 max_chunk_bytes,
             );
-            return Ok(Response::new(chunks.send(pool, None)));
+            return Ok(Response::new(chunks.send(pool, true)));
         }
         let cost = Cost::of_range(&request, &state);
-        let Admitted { read, response, state, responder } = service
+        let Admitted { read, state, responder } = service
             .admit_large_read(cost, is_serializable, access(&request), state, responder)
             .await?;
         let selection = pool.run_read(read, move |_| {
@@ -157,7 +157,7 @@ impl KvService {
         let selection =
             selection.await.map_err(|_| ApiError::Stopped)?.map_err(|why| self.rejected(why))?;
         let chunks = RangeChunks::new(selection, responder, read_value, max_chunk_bytes);
-        Ok(Response::new(chunks.send(pool, Some(response))))
+        Ok(Response::new(chunks.send(pool, false)))
     }
 
     pub(crate) async fn put(
@@ -242,7 +242,7 @@ impl KvService {
     async fn decode_large_txn(&self, request: UndecodedTxn) -> Result<(TxnRequest, usize), Status> {
         let pool = self.handle.service.pool();
         let limits = *self.handle.service.limits();
-        let permit = pool.decoding_permit().await.map_err(to_status)?;
+        let permit = pool.decoding_permit().await;
         let decoded = pool.run_read(permit, move |_| {
             let (request, size_bytes) = decode_txn(request)?;
             tenure_store::check_txn(&request, &limits).map_err(rejected)?;
@@ -289,7 +289,7 @@ impl KvService {
     ) -> Result<Response<pb::RangeResponse>, Status> {
         let pool = self.handle.service.pool();
         let cost = Cost::of_range(&request, &state);
-        let Admitted { read, response, state, responder } = self
+        let Admitted { read, state, responder } = self
             .admit_large_read(cost, is_serializable, access(&request), state, responder)
             .await?;
         let is_readable = request.revision <= 0
@@ -300,21 +300,23 @@ impl KvService {
         if let Some(Some(body)) = shared.as_ref().and_then(|shared| shared.get()) {
             pool.discard(state);
             let chunks = Chunks::encoded_range(responder, revision, body.clone());
-            return Ok(LargeResponse::new(&self.handle.service, chunks, response).respond());
+            return Ok(LargeResponse::new(&self.handle.service, chunks, shared).respond());
         }
-        let chunks = pool.run_read(read, move |_| {
+        let prepared = pool.run_read(read, move |_| {
             let encode = || {
                 let read = |value: &_| this.handle.service.values().read(value);
                 Chunks::encode_range(state.select(&request).ok()?, MAX_SHARED_BYTES, &read)
             };
-            if let Some(body) = shared.and_then(|shared| shared.get_or_init(encode).clone()) {
-                return Ok(Chunks::encoded_range(responder, revision, body));
+            if let Some(body) = shared.as_ref().and_then(|it| it.get_or_init(encode).clone()) {
+                return Ok((Chunks::encoded_range(responder, revision, body), shared));
             }
             let selection = state.select(&request).map_err(|why| this.rejected(why))?;
-            Chunks::range(responder, selection).map_err(|why| this.not_encoded(why))
+            let chunks =
+                Chunks::range(responder, selection).map_err(|why| this.not_encoded(why))?;
+            Ok::<_, Status>((chunks, None))
         });
-        let chunks = chunks.await.map_err(|_| ApiError::Stopped)??;
-        Ok(LargeResponse::new(&self.handle.service, chunks, response).respond())
+        let (chunks, shared) = prepared.await.map_err(|_| ApiError::Stopped)??;
+        Ok(LargeResponse::new(&self.handle.service, chunks, shared).respond())
     }
 
     /// Serves a read-only transaction on the blocking pool, because its comparisons or results are
@@ -328,7 +330,7 @@ impl KvService {
         let pool = self.handle.service.pool();
         let is_serializable = request.is_serializable();
         let cost = Cost::of_read_txn(&request, &state);
-        let Admitted { read, response: permit, state, responder } = self
+        let Admitted { read, state, responder } = self
             .admit_large_read(cost, is_serializable, Access::Txn(&request), state, responder)
             .await?;
         let this = self.clone();
@@ -340,10 +342,10 @@ impl KvService {
             Chunks::txn(responder, response, is_over).map_err(|why| this.not_encoded(why))
         });
         let chunks = chunks.await.map_err(|_| ApiError::Stopped)??;
-        Ok(LargeResponse::new(&self.handle.service, chunks, permit).respond())
+        Ok(LargeResponse::new(&self.handle.service, chunks, None).respond())
     }
 
-    /// Acquires the permits to run a large read and to send a large response.
+    /// Acquires the permit to run a large read.
     ///
     /// If the request has to wait, it releases `state` and takes a new one afterwards, so that
     /// queued requests do not keep old states in memory.
@@ -356,27 +358,23 @@ impl KvService {
         responder: Responder,
     ) -> Result<Admitted, Status> {
         let pool = self.handle.service.pool();
-        if let Some(response) = pool.try_response_permit()
-            && let Some(read) = pool.try_read_permit(cost.bytes())
-        {
-            return Ok(Admitted { read, response, state, responder });
+        if let Some(read) = pool.try_read_permit(cost.bytes()) {
+            return Ok(Admitted { read, state, responder });
         }
         pool.discard(state);
-        let response = pool.response_permit().await.map_err(to_status)?;
-        let read = pool.read_permit_for(cost.bytes()).await.map_err(to_status)?;
+        let read = pool.read_permit_for(cost.bytes()).await;
         let (state, responder) = self.state(is_serializable, access).await?;
-        Ok(Admitted { read, response, state, responder })
+        Ok(Admitted { read, state, responder })
     }
 
-    /// Sends a large response in chunks. The request has already been executed and can no longer be
-    /// rejected, so this waits for the blocking pool even if its queues are full.
+    /// Sends the large response to an executed write in chunks.
     async fn respond_in_chunks<T: Default>(
         &self,
         cost_bytes: u64,
         chunks: impl FnOnce(&dyn Fn() -> bool) -> Result<Chunks, EncodeError> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let pool = self.handle.service.pool();
-        let (read, response) = pool.permits_for_executed(cost_bytes).await.map_err(to_status)?;
+        let read = pool.read_permit_for(cost_bytes).await;
         let chunks = pool.run_read(read, chunks);
         let chunks = chunks.await.map_err(|_| ApiError::Stopped)?.map_err(|why| match why {
             EncodeError::Unreadable(error) => {
@@ -384,7 +382,7 @@ impl KvService {
             }
             error => encode_error(error),
         })?;
-        Ok(LargeResponse::new(&self.handle.service, chunks, response).respond())
+        Ok(LargeResponse::new(&self.handle.service, chunks, None).respond())
     }
 }
 
@@ -421,11 +419,9 @@ fn access(request: &RangeRequest) -> Access<'_> {
     Access::Range { key: &request.key, range_end: &request.range_end }
 }
 
-/// The resources that a large read has acquired: a permit to run, a permit to send a large
-/// response, and the state to read from.
+/// The resources that a large read has acquired: a permit to run, and the state to read from.
 struct Admitted {
     read: Permit,
-    response: Permit,
     state: Snapshot,
     responder: Responder,
 }

@@ -1,7 +1,7 @@
 //! Responses with lists of unbounded length: leases, the keys of a lease, users and roles.
 //!
 //! Building a long list would block a runtime thread, and a client may request a thousand lists at
-//! a time. So a long list is treated like a large read: it waits for permits in a fair queue, and
+//! a time. So a long list is treated like a large read: it waits for a permit in a fair queue, and
 //! is built on the blocking pool.
 
 use prost::Message;
@@ -11,7 +11,7 @@ use tenure_service::MAX_INLINE_READ;
 use tenure_store::{Access, Snapshot};
 use tonic::{Response, Status};
 
-use crate::convert::{Chunks, to_status};
+use crate::convert::Chunks;
 use crate::grpc::chunked_body::LargeResponse;
 use crate::handle::Handle;
 use crate::services::kv::encode_error;
@@ -46,8 +46,7 @@ pub(crate) async fn respond<T: Message + Default>(
     // A queued request must not keep an old state in memory.
     let pool = handle.service.pool();
     pool.discard(latest);
-    let permit = pool.response_permit().await.map_err(to_status)?;
-    let read = pool.read_permit().await.map_err(to_status)?;
+    let read = pool.read_permit().await;
     let latest = handle.read().await?;
     let caller = handle.clone();
     let chunks = pool.run_read(read, move |_| {
@@ -56,5 +55,5 @@ pub(crate) async fn respond<T: Message + Default>(
         Chunks::whole(&list(latest)).map_err(encode_error)
     });
     let chunks = chunks.await.map_err(|_| ApiError::Stopped)??;
-    Ok(LargeResponse::new(&handle.service, chunks, permit).respond())
+    Ok(LargeResponse::new(&handle.service, chunks, None).respond())
 }

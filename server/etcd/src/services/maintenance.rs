@@ -104,7 +104,7 @@ impl MaintenanceService {
         let revision = request.get_ref().revision;
         // Take the permit first, so that a queued request keeps no old state in memory.
         let pool = self.handle.service.pool();
-        let permit = pool.hash_permit().await.map_err(to_status)?;
+        let permit = pool.hash_permit().await;
         let (state, responder) = self.handle.for_request(&request).state_for_root().await?;
         let store_revision = state.revision();
         if let Some(hash) = self.handle.service.compaction_hash(revision).await {
@@ -198,6 +198,8 @@ impl MaintenanceService {
     ) -> Result<Response<SnapshotStream>, Status> {
         self.handle.admit(&request)?;
         let handle = self.handle.for_request(&request);
+        // Take the permit first, so that a queued request keeps no old state in memory.
+        let permit = handle.service.pool().backup_permit().await;
         let (state, responder) = handle.state_for_root().await?;
         handle.service.permit_znodes(&state).map_err(to_status)?;
         let state = self.handle.service.without_lost_history(state).await.map_err(to_status)?;
@@ -217,8 +219,7 @@ impl MaintenanceService {
         let values = self.handle.service.values().clone();
         let read = Box::new(move |value: &_| values.read(value));
         Ok(Response::new(
-            save::stream(self.handle.service.pool(), state, keys, responder.raft_term, read)
-                .map_err(to_status)?,
+            save::stream(permit, state, keys, responder.raft_term, read).map_err(to_status)?,
         ))
     }
 

@@ -10,7 +10,6 @@ use std::task::{Context, Poll};
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_service::Error;
 use tenure_service::admission::blocking_pool::BlockingPool;
-use tenure_service::admission::fair_queue::Permit;
 use tenure_service::admission::response_stream::{self, ResponseStream, Source};
 use tenure_service::admission::stall_timeout::MAX_STALL;
 use tenure_store::{HasValues, KeyValue, RangeResponse, Selection};
@@ -34,6 +33,11 @@ pub(crate) struct RangeChunks {
     max_chunk_bytes: usize,
     /// The mean size of a key-value pair in the previous chunk, in bytes.
     pair_bytes: usize,
+    /// The size of the pairs in the previous chunk, and of the list from which they are taken.
+    chunk_bytes: usize,
+    list_bytes: usize,
+    /// Whether the range is small, and all its values are in memory.
+    is_loaded: bool,
     is_over: bool,
 }
 
@@ -46,12 +50,15 @@ impl RangeChunks {
         max_chunk_bytes: usize,
     ) -> RangeChunks {
         RangeChunks {
+            list_bytes: selection.pairs.list_bytes(),
             left: selection,
             responder,
             read,
             chunk_keys: FIRST_CHUNK_KEYS,
             max_chunk_bytes: max_chunk_bytes.min(MAX_CHUNK_BYTES),
             pair_bytes: 0,
+            chunk_bytes: 0,
+            is_loaded: false,
             is_over: false,
         }
     }
@@ -88,6 +95,7 @@ impl RangeChunks {
 
     fn adapt(&mut self, kvs: &[KeyValue]) {
         let bytes: usize = kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+        self.chunk_bytes = bytes + size_of_val(kvs);
         self.pair_bytes = bytes / kvs.len().max(1);
         if bytes < self.max_chunk_bytes / 2 {
             self.chunk_keys = self.chunk_keys.saturating_mul(2);
@@ -96,10 +104,11 @@ impl RangeChunks {
         }
     }
 
-    /// Starts a task that builds the chunks, and returns them as a stream. With a `permit` they are
-    /// built on the blocking pool; without one, all values must be in memory.
-    pub(crate) fn send(self, pool: &Arc<BlockingPool>, permit: Option<Permit>) -> ChunkStream {
-        ChunkStream { chunks: response_stream::send(self, pool, permit, MAX_STALL) }
+    /// Starts a task that builds the chunks, and returns them as a stream. They are built on the
+    /// blocking pool, unless the range is small and `is_loaded`.
+    pub(crate) fn send(self, pool: &Arc<BlockingPool>, is_loaded: bool) -> ChunkStream {
+        let source = RangeChunks { is_loaded, ..self };
+        ChunkStream { chunks: response_stream::send(source, pool, MAX_STALL) }
     }
 }
 
@@ -108,6 +117,14 @@ impl Source for RangeChunks {
 
     fn next_chunk(&mut self) -> Result<Option<pb::RangeStreamResponse>, Error> {
         self.next_chunk()
+    }
+
+    fn is_ready(&self) -> bool {
+        self.is_loaded
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.list_bytes + self.chunk_bytes
     }
 
     /// Estimates the size of the unsent key-value pairs from their mean size in the previous chunk.

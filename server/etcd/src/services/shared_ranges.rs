@@ -6,11 +6,13 @@
 //! requested only once is not affected: it is still encoded as fast as its client reads it.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_store::RangeRequest;
+
+use crate::grpc::chunked_body::SharedBody;
 
 /// Maximum size of a Range response that is cached for identical requests. Together with
 /// [`MAX_RANGES`], it bounds the memory of the cache.
@@ -22,14 +24,10 @@ const MAX_KEY_BYTES: usize = 4 << 10;
 /// idle cache holds no memory.
 const LIFETIME: Duration = Duration::from_secs(2);
 
-/// A write-once cell for an encoded Range response without its header, which identical requests
-/// share. It is set to `None` if the response cannot be shared.
-pub(crate) type Shared = Arc<OnceLock<Option<Bytes>>>;
-
 /// A cache that lets identical large Range requests share one encoded response. It holds the most
 /// recent such requests, each with the revision that it reads and a cell for its response.
 #[derive(Clone, Default)]
-pub(crate) struct SharedRanges(Arc<Mutex<VecDeque<(RangeRequest, Shared)>>>);
+pub(crate) struct SharedRanges(Arc<Mutex<VecDeque<(RangeRequest, SharedBody)>>>);
 
 impl SharedRanges {
     /// Returns the shared cell for the encoded response to `request`, if an identical request has
@@ -37,7 +35,7 @@ impl SharedRanges {
     ///
     /// `revision` is the current revision of the state. The caller must have checked the client's
     /// permission, and that the requested revision is not compacted.
-    pub(crate) fn find(&self, request: &RangeRequest, revision: i64) -> Option<Shared> {
+    pub(crate) fn find(&self, request: &RangeRequest, revision: i64) -> Option<SharedBody> {
         let revision = if request.revision > 0 { request.revision } else { revision };
         let wanted = RangeRequest { revision, ..request.clone() };
         let mut ranges = self.lock();
@@ -51,7 +49,7 @@ impl SharedRanges {
         let [key, range_end] =
             [&wanted.key, &wanted.range_end].map(|key| Bytes::copy_from_slice(key));
         let this = self.clone();
-        let shared = Shared::default();
+        let shared = SharedBody::default();
         let expiring = Arc::downgrade(&shared);
         ranges.push_front((RangeRequest { key, range_end, ..wanted }, shared));
         ranges.truncate(MAX_RANGES);
@@ -62,7 +60,7 @@ impl SharedRanges {
         None
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(RangeRequest, Shared)>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<(RangeRequest, SharedBody)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! Runs expensive reads on dedicated threads, a few at a time, behind bounded queues.
+//! Runs expensive reads on dedicated threads, a few at a time.
 //!
 //! Listing a million keys or hashing the whole store keeps a core busy for a second. An unlimited
 //! number of such reads would leave no CPU time for heartbeats, and each waiting read that held a
@@ -24,26 +24,19 @@ use rustix::time::{ClockId, clock_gettime};
 use tenure_runtime::Host;
 use tokio::sync::oneshot;
 
-use super::fair_queue::{FairQueue, Permit, Policy};
-use crate::error::{Error, Limit};
+use super::client_id::ClientId;
+use super::fair_queue::{FairQueue, Permit};
 
-/// Maximum number of large responses that are sent concurrently. Each keeps its unsent data alive.
-const MAX_RESPONSES: usize = 64;
-/// The number of further large responses for tenants that have none in flight.
-const RESERVED_RESPONSES: usize = 192;
 /// The number of further threads for the reads of tenants that have none running.
 const RESERVED_READS: usize = 3;
 /// The cost above which a read takes too long for the reserve, in bytes: about 100 ms.
 const LONG_READ_BYTES: u64 = 8 << 20;
 /// The CPU time of a read that counts as one request in fair queueing.
 const TIME_PER_READ: Duration = Duration::from_millis(1);
-/// Maximum number of backup snapshots that are sent concurrently. Each keeps an old state in
-/// memory.
+/// The number of hashes that run at a time. As many again are for tenants that have none running.
+const MAX_HASHES: usize = 1;
+/// The same for the snapshots that are sent to clients. Each has a thread, and keeps an old state.
 const MAX_BACKUPS: usize = 8;
-/// Maximum number of waiting requests in each of the queues for reads, responses and passwords.
-/// Further requests are rejected.
-const MAX_WAITING: usize = 1024;
-const MAX_WAITING_HASHES: usize = 256;
 /// Maximum CPU time for work that can be interrupted, such as a transaction with many reads.
 const MAX_WORK: Duration = Duration::from_secs(5);
 /// The `nice` value of the threads for reads and hashes.
@@ -64,7 +57,7 @@ pub struct BlockingPool {
     reads: FairQueue,
     hashes: FairQueue,
     passwords: FairQueue,
-    responses: FairQueue,
+    chunks: FairQueue,
     backups: FairQueue,
     /// The total size of the data that the store has dropped since the member started. Responses in
     /// flight may still keep such data alive.
@@ -75,8 +68,7 @@ pub struct BlockingPool {
 impl BlockingPool {
     /// Starts the pool's threads, which end when the pool is dropped.
     ///
-    /// Reads get one thread fewer than there are cores (at least one), passwords get the same
-    /// number, and hashes get one thread. Reads and hashes have a reserve besides.
+    /// Reads and passwords each get a thread for every core, and hashes get one thread. Reads and hashes have a reserve besides.
     ///
     /// # Errors
     ///
@@ -93,100 +85,61 @@ impl BlockingPool {
         } else {
             thread::available_parallelism().map_or(1, NonZero::get)
         };
-        let readers = (cores - 1).max(1);
+        let threads = cores + RESERVED_READS + 2 * MAX_HASHES;
         Ok(Arc::new(BlockingPool {
-            work: start_pool(host, "blocking", readers + RESERVED_READS + 2, NICENESS)?,
-            password_work: start_pool(host, "password", readers, 0)?,
+            work: start_pool(host, "blocking", threads, NICENESS)?,
+            password_work: start_pool(host, "password", cores, 0)?,
             prompt_work: start_pool(host, "prompt", 1, 0)?,
-            reads: FairQueue::new(
-                Policy::permits(Limit::Reads, readers, MAX_WAITING).with_reserve(RESERVED_READS),
-            ),
-            hashes: FairQueue::new(
-                Policy::permits(Limit::Hashes, 1, MAX_WAITING_HASHES).with_reserve(1),
-            ),
-            passwords: FairQueue::new(Policy::permits(Limit::Passwords, readers, MAX_WAITING)),
-            responses: FairQueue::new(
-                Policy::permits(Limit::Responses, MAX_RESPONSES, MAX_WAITING)
-                    .long_lived()
-                    .with_reserve(RESERVED_RESPONSES),
-            ),
-            backups: FairQueue::new(Policy::permits(Limit::Backups, MAX_BACKUPS, 0).long_lived()),
+            reads: FairQueue::new(cores, RESERVED_READS),
+            hashes: FairQueue::new(MAX_HASHES, MAX_HASHES),
+            passwords: FairQueue::new(cores, 0),
+            chunks: FairQueue::new(threads, 0),
+            backups: FairQueue::new(MAX_BACKUPS, MAX_BACKUPS),
             dropped_bytes: AtomicU64::new(0),
             is_simulated: host.is_simulated(),
         }))
     }
 
-    /// Waits for a permit for a large read. Fails with [`Error::Overloaded`] if the queue is full.
-    pub async fn read_permit(&self) -> Result<Permit, Error> {
-        self.reads.acquire(1).await
+    /// Waits for a permit for a large read that does not take long.
+    pub async fn read_permit(&self) -> Permit {
+        self.read_permit_for(0).await
     }
 
-    /// Waits like [`Self::read_permit`], for a read with this estimated [cost](tenure_store::Cost).
-    pub async fn read_permit_for(&self, cost_bytes: u64) -> Result<Permit, Error> {
-        self.reads.acquire(read_slots(cost_bytes)).await
+    /// Waits for a permit for a read with this estimated [cost](tenure_store::Cost). A long read
+    /// does not get the reserve, so that those threads are never busy for long.
+    pub async fn read_permit_for(&self, cost_bytes: u64) -> Permit {
+        self.reads.acquire_with(ClientId::current(), cost_bytes <= LONG_READ_BYTES).await
     }
 
-    /// Waits like [`Self::read_permit`], for decoding a request that has very many elements. Its
-    /// cost is unknown, so it counts as a long read, and leaves the reserve to other reads.
-    pub async fn decoding_permit(&self) -> Result<Permit, Error> {
+    /// Waits for a permit to decode a request that has very many elements. Its cost is unknown, so
+    /// it counts as a long read.
+    pub async fn decoding_permit(&self) -> Permit {
         self.read_permit_for(u64::MAX).await
     }
 
-    /// Returns a permit for a large read with this cost if one is available without waiting.
+    /// Returns a permit like [`Self::read_permit_for`] if one is available without waiting.
     pub fn try_read_permit(&self, cost_bytes: u64) -> Option<Permit> {
-        self.reads.try_acquire(read_slots(cost_bytes))
+        self.reads.try_acquire(ClientId::current(), cost_bytes <= LONG_READ_BYTES)
     }
 
-    /// Waits for a permit to hash the whole store. Fails with [`Error::Overloaded`] if the queue is
-    /// full.
-    pub async fn hash_permit(&self) -> Result<Permit, Error> {
-        self.hashes.acquire(1).await
+    /// Waits for a permit to hash the whole store.
+    pub async fn hash_permit(&self) -> Permit {
+        self.hashes.acquire(ClientId::current()).await
     }
 
-    /// Waits for a permit to hash or check a password. Fails with [`Error::Overloaded`] if the
-    /// queue is full.
-    pub async fn password_permit(&self) -> Result<Permit, Error> {
-        self.passwords.acquire(1).await
+    /// Waits for a permit to hash or check a password.
+    pub async fn password_permit(&self) -> Permit {
+        self.passwords.acquire(ClientId::current()).await
     }
 
-    /// Waits for a permit to send a large response. Fails with [`Error::Overloaded`] if the queue
-    /// is full.
-    pub async fn response_permit(&self) -> Result<Permit, Error> {
-        self.responses.acquire(1).await
+    /// Waits for a permit to encode the next chunk of a large response.
+    pub(super) async fn chunk_permit(&self, client: ClientId) -> Permit {
+        self.chunks.acquire(client).await
     }
 
-    /// Returns a permit to send a large response if one is available without waiting.
-    pub fn try_response_permit(&self) -> Option<Permit> {
-        self.responses.try_acquire(1)
-    }
-
-    /// The number of large responses that are being sent.
-    pub fn responses_in_flight(&self) -> usize {
-        self.responses.usage().used
-    }
-
-    /// Returns a permit to send a snapshot of the whole state. There is no queue: this fails with
-    /// [`Error::Overloaded`] if no permit is available to the client.
-    pub fn backup_permit(&self) -> Result<Permit, Error> {
-        self.backups.try_acquire(1).ok_or_else(|| self.backups.refuse())
-    }
-
-    pub(crate) fn queues(&self) -> [&FairQueue; 5] {
-        [&self.reads, &self.responses, &self.hashes, &self.passwords, &self.backups]
-    }
-
-    /// Waits for a permit for a large read and a permit to send a large response, and returns them
-    /// in that order. This waits even if the queues for these permits are full.
-    ///
-    /// This is for the response to a request that was already executed, and so can no longer be
-    /// rejected.
-    ///
-    /// # Errors
-    ///
-    /// Only if the member has stopped.
-    pub async fn permits_for_executed(&self, cost_bytes: u64) -> Result<(Permit, Permit), Error> {
-        let response = self.responses.acquire_unbounded(1).await?;
-        Ok((self.reads.acquire_unbounded(read_slots(cost_bytes)).await?, response))
+    /// Waits for a permit to send a snapshot of the whole state.
+    pub async fn backup_permit(&self) -> Permit {
+        self.backups.acquire(ClientId::current()).await
     }
 
     /// Runs `work` on a pool thread, unless the returned receiver is dropped before the work
@@ -222,7 +175,7 @@ impl BlockingPool {
     /// client is charged for the CPU time in fair queueing.
     pub fn run_read<T: Send + 'static>(
         &self,
-        permit: Permit,
+        mut permit: Permit,
         work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
         let is_timed = !self.is_simulated;
@@ -231,7 +184,7 @@ impl BlockingPool {
             let result = work(is_over);
             if is_timed {
                 let took = cpu_time().saturating_sub(began);
-                permit.settle(took.div_duration_f64(TIME_PER_READ) as usize);
+                permit.counted += took.div_duration_f64(TIME_PER_READ) as usize;
             }
             drop(permit);
             result
@@ -266,12 +219,6 @@ impl BlockingPool {
         // If the threads have ended at shutdown, the value is dropped on this thread.
         (self.work)(Box::new(move || drop(garbage)));
     }
-}
-
-/// Returns the slots that a read takes. A long one takes two, which exceeds any tenant's allowance,
-/// so that the threads of the reserve are never busy for long.
-fn read_slots(cost_bytes: u64) -> usize {
-    1 + usize::from(cost_bytes > LONG_READ_BYTES)
 }
 
 /// Starts `threads` threads that share one work queue. They end when the returned executor is
@@ -402,9 +349,8 @@ mod tests {
     #[tokio::test]
     async fn a_read_does_not_wait_for_a_hash() {
         let pool = BlockingPool::start().expect("threads");
-        let read = pool.read_permit().await;
-        let hash = pool.hash_permit().await;
-        assert!(read.is_ok() && hash.is_ok());
+        let _read = pool.read_permit().await;
+        let _hash = pool.hash_permit().await;
         let barrier = Arc::new(Barrier::new(2));
         let both =
             [barrier.clone(), barrier].map(|barrier| pool.run(move || barrier.wait().is_leader()));

@@ -39,33 +39,3 @@ impl ClientId {
         self.user.map_or(Tenant::Host(self.host), Tenant::User)
     }
 }
-
-/// The units of a resource that are in use by all clients, and by one client at each level.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Shares {
-    pub(super) all: usize,
-    pub(super) of_tenant: usize,
-    pub(super) of_host: usize,
-    pub(super) own: usize,
-}
-
-impl Shares {
-    /// Counts the shares of `client`, given the client of each unit in use.
-    pub(super) fn count(holders: &[ClientId], client: ClientId) -> Shares {
-        let of_tenant = || holders.iter().filter(|holder| holder.tenant() == client.tenant());
-        Shares {
-            all: holders.len(),
-            of_tenant: of_tenant().count(),
-            of_host: of_tenant().filter(|holder| holder.host == client.host).count(),
-            own: of_tenant().filter(|&&holder| holder == client).count(),
-        }
-    }
-
-    /// Whether the client may take one more unit of a resource that has `limit` units.
-    ///
-    /// Each level must leave units free for its siblings. So one connection gets at most a third of
-    /// the units, one host a half, and one user on any number of hosts two thirds.
-    pub(super) fn allow_more(self, limit: usize) -> bool {
-        self.of_tenant.midpoint(self.of_host) + self.own < limit.saturating_sub(self.all)
-    }
-}

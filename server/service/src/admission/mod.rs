@@ -1,10 +1,11 @@
-//! Admission control and backpressure, in five mechanisms (`docs/internals/design/admission.md`):
+//! Admission control keeps a member within its memory, and lets a light user pass a heavy one
+//! (`docs/internals/design/admission.md`).
 //!
-//! - [`connections`] chooses the connection to evict when the [`fd_budget`] is used up;
-//! - [`memory_budget`] counts the memory that is held for each client;
-//! - [`fair_queue`] orders the requests that wait for [`write_admission`], the [`blocking_pool`] or
-//!   a lease renewal; a write first waits for its [`write_rates`];
+//! - [`memory_budget`] counts the memory that is held for each client, and so bounds all queues;
+//! - [`writes`] decides when a write is proposed;
+//! - a [`fair_queue`] orders the requests that wait for the [`blocking_pool`];
 //! - [`runtime_time`] divides the time of the threads on which requests are decoded and served;
+//! - [`connections`] chooses the connection to evict when the [`fd_budget`] is used up;
 //! - [`stall_timeout`] ends requests and responses that make no progress.
 //!
 //! Each divides its resource by user, host and connection: see [`client_id`].
@@ -13,15 +14,12 @@
 pub mod blocking_pool;
 pub mod client_id;
 pub mod connections;
-mod contention;
 pub mod fair_queue;
 pub mod fd_budget;
-mod load_shedding;
 pub mod memory_budget;
 pub mod response_stream;
 pub mod runtime_time;
 pub(crate) mod scheduler;
+mod slots;
 pub mod stall_timeout;
-pub mod write_admission;
-pub mod write_rates;
-pub(crate) mod write_window;
+pub mod writes;

@@ -1,9 +1,9 @@
 //! Sends a response in chunks, as fast as its client reads them. Each chunk is produced while the
 //! previous chunk is being sent.
 //!
-//! Until the client has read the response, the unsent remainder keeps part of an old state alive.
-//! That costs no memory while the current state shares the data. Data that the state has dropped
-//! since is charged to the client's memory. If the client reads nothing for too long, the response
+//! Any number of responses may wait for their clients, because their memory is charged to those.
+//! The unsent remainder also keeps part of an old state alive. That costs nothing while the current
+//! state shares the data, so only data that the state has dropped since is charged. If the client reads nothing for too long, the response
 //! is aborted.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::blocking_pool::BlockingPool;
-use crate::admission::fair_queue::Permit;
+use crate::admission::client_id::ClientId;
 use crate::admission::memory_budget::Reservation;
 use crate::admission::stall_timeout::StallTimeout;
 use crate::error::Error;
@@ -30,9 +30,10 @@ pub trait Source: Send + 'static {
     fn next_chunk(&mut self) -> Result<Option<Self::Chunk>, Error>;
 
     /// Whether the next chunk can be produced immediately, without the blocking pool.
-    fn is_ready(&self) -> bool {
-        false
-    }
+    fn is_ready(&self) -> bool;
+
+    /// The approximate memory of the source itself and of its latest chunk, in bytes.
+    fn held_bytes(&self) -> usize;
 
     /// The approximate size of the chunks that have not been produced yet, in bytes.
     fn left_bytes(&self) -> usize;
@@ -44,58 +45,45 @@ pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 /// Spawns a task that produces the chunks of `source` for the current client, and returns their
 /// stream.
 ///
-/// With a `permit` for a large response, the chunks are produced on the blocking pool; without one,
-/// `source` must not block. The stream ends with [`Error::Stalled`] if the client reads nothing for
+/// The stream ends with [`Error::Stalled`] if the client reads nothing for
 /// `stall_timeout`. It ends with [`Error::Overloaded`] if the client's memory budget cannot cover
-/// the data that the store has dropped but the unsent chunks still refer to.
+/// the response.
 pub fn send<S: Source>(
     source: S,
     pool: &Arc<BlockingPool>,
-    permit: Option<Permit>,
     stall_timeout: Duration,
 ) -> ResponseStream<S::Chunk> {
     // One slot is for a chunk, and the other is reserved for the error that aborts the response.
     let (sender, chunks) = mpsc::channel(2);
     let reserved = Reservation::for_current_client();
-    let kept = Kept { reserved, bytes: 0, dropped_before: pool.dropped_bytes() };
-    let rest = Rest { source, permit, kept };
+    let kept = Kept { reserved, dropped_before: pool.dropped_bytes() };
+    let rest = Rest { source, client: ClientId::current(), kept };
     tokio::spawn(deliver(rest, pool.clone(), sender, stall_timeout));
     chunks
 }
 
-/// The unsent remainder of a response, with its permit under the limit on concurrent large
-/// responses, and the memory that is charged to the client for it.
+/// The unsent remainder of a response, with the memory that is charged to the client for it.
 struct Rest<S> {
     source: S,
-    permit: Option<Permit>,
+    client: ClientId,
     kept: Kept,
 }
 
-/// The memory that is charged to a client for data that the store has dropped, but that the
-/// client's unsent response may still keep alive.
+/// The memory that is charged to a client for its unsent response.
 struct Kept {
-    /// The reservation that charges the client for the old data that its response keeps in memory;
     /// `None` if the member itself made the request.
     reserved: Option<Reservation>,
-    bytes: usize,
     /// The total size of the data that the store had dropped when the response began, from
     /// `BlockingPool::dropped_bytes`.
     dropped_before: u64,
 }
 
 impl Kept {
-    fn measure(&mut self, pool: &BlockingPool, left_bytes: usize) -> Result<(), Error> {
-        let Some(reserved) = &self.reserved else { return Ok(()) };
+    fn measure(&mut self, pool: &BlockingPool, source: &impl Source) -> Result<(), Error> {
+        let Some(reserved) = &mut self.reserved else { return Ok(()) };
         let dropped =
             usize::try_from(pool.dropped_bytes() - self.dropped_before).unwrap_or(usize::MAX);
-        let bytes = left_bytes.min(dropped);
-        if bytes > self.bytes {
-            reserved.take(bytes - self.bytes)?;
-        } else {
-            reserved.release(self.bytes - bytes);
-        }
-        self.bytes = bytes;
-        Ok(())
+        reserved.set(source.held_bytes() + source.left_bytes().min(dropped))
     }
 }
 
@@ -121,16 +109,18 @@ async fn deliver<S: Source>(
             }
         };
         let chunk;
-        if rest.permit.is_some() && !rest.source.is_ready() {
+        if rest.source.is_ready() {
+            chunk = rest.source.next_chunk();
+        } else {
+            let permit = pool.chunk_permit(rest.client).await;
             let made = pool.run(move || {
                 let chunk = rest.source.next_chunk();
+                drop(permit);
                 (rest, chunk)
             });
             // The pool has shut down, or producing the chunk has panicked.
             let Ok(made) = made.await else { return };
             (rest, chunk) = made;
-        } else {
-            chunk = rest.source.next_chunk();
         }
         // Discard the remainder on the pool, because freeing an old state may take a while.
         match chunk {
@@ -156,7 +146,7 @@ async fn slot<'a, S: Source>(
 ) -> Result<Option<mpsc::Permit<'a, Result<S::Chunk, Error>>>, Error> {
     let deadline = StallTimeout::new(Instant::now(), stall_timeout).deadline();
     loop {
-        rest.kept.measure(pool, rest.source.left_bytes())?;
+        rest.kept.measure(pool, &rest.source)?;
         let next = deadline.min(Instant::now() + MEASURE_INTERVAL);
         match timeout_at(next, sender.reserve()).await {
             Ok(slot) => return Ok(slot.ok()),
@@ -189,6 +179,14 @@ mod tests {
             Ok(self.0.checked_sub(1).inspect(|&left| self.0 = left))
         }
 
+        fn is_ready(&self) -> bool {
+            true
+        }
+
+        fn held_bytes(&self) -> usize {
+            0
+        }
+
         fn left_bytes(&self) -> usize {
             self.0 * MIB
         }
@@ -206,7 +204,7 @@ mod tests {
         let clients = Arc::new(MemoryBudget::new(512 << 20));
         let client = client(&clients, 1);
         let before = client.reserved();
-        let mut chunks = client.serve(|| send(Mebibytes(10), &pool, None, MAX_STALL));
+        let mut chunks = client.serve(|| send(Mebibytes(10), &pool, MAX_STALL));
         assert_eq!(chunks.recv().await.expect("a chunk").expect("no error"), 9);
         assert_eq!(client.reserved(), before, "the state has it, too");
         pool.on_dropped(5 * MIB as u64);
@@ -226,7 +224,7 @@ mod tests {
         let pool = BlockingPool::start().expect("threads");
         let clients = Arc::new(MemoryBudget::new(512 << 20));
         let client = client(&clients, 1);
-        let mut chunks = client.serve(|| send(Mebibytes(1000), &pool, None, MAX_STALL));
+        let mut chunks = client.serve(|| send(Mebibytes(1000), &pool, MAX_STALL));
         assert!(chunks.recv().await.is_some_and(|chunk| chunk.is_ok()));
         pool.on_dropped(900 * MIB as u64);
         let error = loop {

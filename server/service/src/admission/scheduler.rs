@@ -5,14 +5,10 @@
 //!
 //! Past usage counts only while requests wait: an empty scheduler forgets it.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use tokio::time::Instant;
-
-use super::client_id::{ClientId, Shares, Tenant};
-use super::load_shedding::Backlog;
+use super::client_id::{ClientId, Tenant};
 
 /// Number of flows that a `VirtualClock` may track before it starts to forget the idle ones.
 const FEW_FLOWS: usize = 1024;
@@ -42,15 +38,11 @@ struct HostQueue<T> {
     /// The fair queueing state that orders requests among this host's connections.
     clock: VirtualClock<u64>,
     waiting: BTreeMap<Position, T>,
-    /// The waiting requests that are not late.
-    backlog: Backlog,
 }
 
 /// The sort key of a waiting request among those of the same host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
-    /// The deadline of a [late](Scheduler::push_late) request.
-    late: Option<Reverse<Instant>>,
     rank: Rank,
     connection: u64,
 }
@@ -78,10 +70,6 @@ impl Ticket {
     pub(crate) fn client(self) -> ClientId {
         self.client
     }
-
-    pub(super) fn cost(self) -> usize {
-        self.position.rank.cost
-    }
 }
 
 impl<T> Scheduler<T> {
@@ -93,98 +81,41 @@ impl<T> Scheduler<T> {
         self.len
     }
 
-    /// Counts the waiting requests at each level of `client`. For its connection, the result is
-    /// their total cost, which equals their count only if each costs 1.
-    pub(super) fn shares(&self, client: ClientId) -> Shares {
-        let tenant = self.tenants.get(&client.tenant());
-        let host = tenant.and_then(|tenant| tenant.hosts.get(&client.host));
-        Shares {
-            all: self.len,
-            of_tenant: tenant.map_or(0, |tenant| tenant.len),
-            of_host: host.map_or(0, |host| host.waiting.len()),
-            own: host.map_or(0, |host| host.backlog.cost_of(client.connection)),
-        }
-    }
-
-    pub(super) fn backlog(&self, client: ClientId) -> Option<&Backlog> {
-        Some(&self.tenants.get(&client.tenant())?.hosts.get(&client.host)?.backlog)
-    }
-
-    /// Whether load shedding rejects a request that arrives `now`.
-    pub(super) fn sheds(&mut self, now: Instant, client: ClientId, cost: usize) -> bool {
-        let tenant = self.tenants.get_mut(&client.tenant());
-        let host = tenant.and_then(|tenant| tenant.hosts.get_mut(&client.host));
-        host.is_some_and(|host| host.backlog.sheds(now, client.connection, cost))
-    }
-
     /// Queues a request.
-    pub(crate) fn push(&mut self, now: Instant, client: ClientId, cost: usize, item: T) -> Ticket {
-        self.host_mut(client).backlog.add(now, client.connection, cost);
-        self.insert(client, None, cost, item)
-    }
-
-    /// Queues a request that will probably miss its `deadline` behind all other requests of its
-    /// host, and behind the late ones with more time. It keeps its host's share.
-    pub(super) fn push_late(
-        &mut self,
-        deadline: Instant,
-        client: ClientId,
-        cost: usize,
-        item: T,
-    ) -> Ticket {
-        self.insert(client, Some(Reverse(deadline)), cost, item)
-    }
-
-    fn insert(
-        &mut self,
-        client: ClientId,
-        late: Option<Reverse<Instant>>,
-        cost: usize,
-        item: T,
-    ) -> Ticket {
+    pub(crate) fn push(&mut self, client: ClientId, cost: usize, item: T) -> Ticket {
         self.last_number += 1;
         self.len += 1;
         let Scheduler { credit, last_number, .. } = *self;
         let connection = client.connection;
         let host = self.host_mut(client);
         let rank = host.clock.rank(&connection, credit, cost, last_number);
-        let position = Position { late, rank, connection };
-        if late.is_none() {
-            host.clock.charge(connection, cost);
-        }
+        let position = Position { rank, connection };
+        host.clock.charge(connection, cost);
         host.waiting.insert(position, item);
         self.tenant_mut(client).len += 1;
         self.reorder(client);
         Ticket { client, position }
     }
 
-    /// Returns the request to admit next, considering only the clients for which `is_eligible` is
-    /// true.
-    pub(crate) fn peek(&self, is_eligible: impl Fn(ClientId) -> bool) -> Option<Ticket> {
-        self.order.flows().find_map(|tenant| {
-            let user = if let Tenant::User(user) = tenant { Some(user) } else { None };
-            let queue = &self.tenants[&tenant];
-            queue.order.flows().find_map(|host| {
-                let tickets = queue.hosts[&host].waiting.keys().map(|&position| Ticket {
-                    client: ClientId { user, host, connection: position.connection },
-                    position,
-                });
-                tickets.into_iter().find(|ticket| is_eligible(ticket.client))
-            })
-        })
+    /// Returns the request to admit next.
+    pub(crate) fn peek(&self) -> Option<(Ticket, &T)> {
+        let tenant = self.order.first()?;
+        let user = if let Tenant::User(user) = tenant { Some(user) } else { None };
+        let queue = &self.tenants[&tenant];
+        let host = queue.order.first()?;
+        let (&position, item) = queue.hosts[&host].waiting.first_key_value()?;
+        let client = ClientId { user, host, connection: position.connection };
+        Some((Ticket { client, position }, item))
     }
 
     /// Removes the request that [`Scheduler::peek`] has returned, charges its cost to its host and
     /// its tenant, and returns its item.
-    pub(crate) fn pop(&mut self, now: Instant, Ticket { client, position }: Ticket) -> T {
+    pub(crate) fn pop(&mut self, Ticket { client, position }: Ticket) -> T {
         let credit = self.credit;
         let cost = position.rank.cost;
         let host = self.host_mut(client);
         let item = host.waiting.remove(&position).expect("it is the next");
-        if position.late.is_none() {
-            host.clock.advance(position.rank.start);
-            host.backlog.begin(now, position.connection, cost);
-        }
+        host.clock.advance(position.rank.start);
         let TenantQueue { order, hosts, .. } = self.tenant_mut(client);
         if order.clock.serve(client.host, cost, credit) {
             hosts.retain(|host, it| !it.waiting.is_empty() || order.clock.knows(host));
@@ -198,25 +129,20 @@ impl<T> Scheduler<T> {
     }
 
     /// Removes a cancelled request if it is still waiting, and refunds its cost to its connection.
-    pub(super) fn remove(&mut self, Ticket { client, position }: Ticket) {
-        if let Some(tenant) = self.tenants.get_mut(&client.tenant())
-            && let Some(host) = tenant.hosts.get_mut(&client.host)
-            && host.waiting.remove(&position).is_some()
-        {
-            if position.late.is_none() {
-                host.backlog.remove(position.connection, position.rank.cost);
-                host.clock.refund(&position.connection, position.rank.cost);
-            }
-            self.on_left(client);
-        }
+    pub(super) fn remove(&mut self, Ticket { client, position }: Ticket) -> Option<T> {
+        let host = self.tenants.get_mut(&client.tenant())?.hosts.get_mut(&client.host)?;
+        let item = host.waiting.remove(&position)?;
+        host.clock.refund(&position.connection, position.rank.cost);
+        self.on_left(client);
+        Some(item)
     }
 
-    /// Charges `cost` that an admitted request has used beyond its estimate.
-    pub(crate) fn settle(&mut self, client: ClientId, cost: usize) {
-        if self.len > 0 {
-            self.host_mut(client).clock.charge(client.connection, cost);
-            self.tenant_mut(client).order.clock.charge(client.host, cost);
-            self.order.clock.charge(client.tenant(), cost);
+    /// Replaces the `estimated` cost of an admitted request by the `counted` one.
+    pub(crate) fn settle(&mut self, client: ClientId, estimated: usize, counted: usize) {
+        if self.len > 0 && estimated != counted {
+            self.host_mut(client).clock.settle(client.connection, estimated, counted);
+            self.tenant_mut(client).order.clock.settle(client.host, estimated, counted);
+            self.order.clock.settle(client.tenant(), estimated, counted);
             self.reorder(client);
         }
     }
@@ -227,11 +153,10 @@ impl<T> Scheduler<T> {
     }
 
     fn host_mut(&mut self, client: ClientId) -> &mut HostQueue<T> {
-        self.tenant_mut(client).hosts.entry(client.host).or_insert_with(|| HostQueue {
-            clock: VirtualClock::new(),
-            waiting: BTreeMap::new(),
-            backlog: Backlog::default(),
-        })
+        self.tenant_mut(client)
+            .hosts
+            .entry(client.host)
+            .or_insert_with(|| HostQueue { clock: VirtualClock::new(), waiting: BTreeMap::new() })
     }
 
     /// Moves the client's host and tenant to the places that their next requests deserve.
@@ -268,8 +193,8 @@ impl<K: Copy + Ord> Level<K> {
         Level { clock: VirtualClock::new(), ranks: BTreeMap::new(), ranked: BTreeSet::new() }
     }
 
-    fn flows(&self) -> impl Iterator<Item = K> {
-        self.ranked.iter().map(|&(_, flow)| flow)
+    fn first(&self) -> Option<K> {
+        self.ranked.first().map(|&(_, flow)| flow)
     }
 
     /// Ranks `flow` by its `next` request, which has that rank on the level below.
@@ -328,6 +253,11 @@ impl<K: Ord> VirtualClock<K> {
         }
     }
 
+    fn settle(&mut self, flow: K, estimated: usize, counted: usize) {
+        self.refund(&flow, estimated.saturating_sub(counted));
+        self.charge(flow, counted.saturating_sub(estimated));
+    }
+
     /// Advances the virtual time to `start`. If more than `max_flows` flows are tracked, also
     /// forgets those whose finish time has passed, and returns true.
     fn advance(&mut self, start: u64) -> bool {
@@ -352,7 +282,7 @@ mod tests {
         for (number, &(user, host)) in clients.iter().enumerate() {
             let host = Some([10, 0, 0, host].into());
             let client = ClientId { user: Some(UserId::of(user)), host, connection: number as u64 };
-            (0..100).for_each(|_| _ = scheduler.push(Instant::now(), client, 1, number));
+            (0..100).for_each(|_| _ = scheduler.push(client, 1, number));
         }
         scheduler
     }
@@ -362,8 +292,8 @@ mod tests {
         let mut scheduler = backlogged(&[("a", 1), ("a", 2), ("a", 3), ("b", 1)]);
         let mut admitted = [0; 4];
         for _ in 0..60 {
-            let next = scheduler.peek(|_| true).expect("requests wait");
-            admitted[scheduler.pop(Instant::now(), next)] += 1;
+            let (next, _) = scheduler.peek().expect("requests wait");
+            admitted[scheduler.pop(next)] += 1;
         }
         assert_eq!(admitted, [10, 10, 10, 30]);
     }
@@ -373,9 +303,9 @@ mod tests {
         let mut scheduler = backlogged(&[("a", 1), ("b", 1)]);
         let mut admitted = [0; 2];
         for _ in 0..55 {
-            let next = scheduler.peek(|_| true).expect("requests wait");
-            let number = scheduler.pop(Instant::now(), next);
-            scheduler.settle(next.client(), [9, 0][number]);
+            let (next, _) = scheduler.peek().expect("requests wait");
+            let number = scheduler.pop(next);
+            scheduler.settle(next.client(), 1, [10, 1][number]);
             admitted[number] += 1;
         }
         assert_eq!(admitted, [5, 50]);

@@ -87,7 +87,7 @@ impl Passwords {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let permit = self.pool.password_permit().await?;
+        let permit = self.pool.password_permit().await;
         let result = self.pool.run_for_password(move || {
             let _permit = permit;
             work()

@@ -10,8 +10,7 @@ use tenure_store::{Store, Users};
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::blocking_pool::BlockingPool;
-use crate::admission::write_rates::WriteRates;
-use crate::admission::write_window::DelayReporter;
+use crate::admission::writes::{DelayReporter, WriteAdmission};
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::key_space::KeySpace;
 use crate::member::no_space_alarm::SpaceWarning;
@@ -33,11 +32,11 @@ pub(crate) struct Publisher {
     compaction_hashes: Arc<CompactionHashes>,
     pool: Arc<BlockingPool>,
     delays: DelayReporter,
-    rates: Arc<WriteRates>,
+    writes: Arc<WriteAdmission>,
     has_long_acls: Arc<AtomicBool>,
     key_space: Arc<KeySpace>,
     warnings: mpsc::Sender<SpaceWarning>,
-    /// The hash of the limits from which `rates` was last set.
+    /// The hash of the limits that `writes` has got last.
     last_limits: u64,
     /// The usage of the storage quota (low, high or exceeded) that was last logged.
     last_quota: QuotaUse,
@@ -99,7 +98,7 @@ impl Observer for Publisher {
         self.lost_values.send_if_modified(|count| std::mem::replace(count, lost) != lost);
         let quotas = replica.store().quotas();
         if std::mem::replace(&mut self.last_limits, quotas.limits_hash()) != quotas.limits_hash() {
-            self.rates.set(quotas);
+            self.writes.set_quotas(quotas);
         }
         if let Some(percent) = replica.quota_percent() {
             self.publish_quota(percent);
@@ -126,8 +125,7 @@ impl Publisher {
         lost_values: watch::Sender<usize>,
         compaction_hashes: Arc<CompactionHashes>,
         pool: Arc<BlockingPool>,
-        delays: DelayReporter,
-        rates: Arc<WriteRates>,
+        writes: Arc<WriteAdmission>,
         has_long_acls: Arc<AtomicBool>,
         key_space: Arc<KeySpace>,
         warnings: mpsc::Sender<SpaceWarning>,
@@ -142,8 +140,8 @@ impl Publisher {
             lost_values,
             compaction_hashes,
             pool,
-            delays,
-            rates,
+            delays: writes.delay_reporter(),
+            writes,
             has_long_acls,
             key_space,
             warnings,

@@ -123,11 +123,11 @@ async fn propose_to_each_leader(member: &Member<Kv>, batch: Proposal) -> Result<
     let mut attempts = FuturesUnordered::new();
     loop {
         let term = leadership.borrow_and_update().term;
-        attempts.push(member.propose_guarded(batch.clone(), None, None));
+        attempts.push(member.propose(batch.clone()));
         let has_new_leader = |it: &Leadership| it.term > term && it.leader_id.is_some();
         tokio::select! {
             biased;
-            Some(outcome) = attempts.next() => return outcome,
+            Some(outcome) = attempts.next() => return outcome.map_err(|error| error.failure()),
             Ok(()) = async { leadership.wait_for(has_new_leader).await.map(drop) } => {}
         }
     }

@@ -16,8 +16,9 @@ use tenure_runtime::Member;
 use tenure_store::{HasValues, StoredValue, Value, ValueError};
 use tokio::runtime::Handle;
 
-use crate::admission::fair_queue::{FairQueue, Policy};
-use crate::error::{Error, Limit};
+use crate::admission::client_id::ClientId;
+use crate::admission::fair_queue::FairQueue;
+use crate::error::Error;
 
 /// Maximum number of requests that block a thread at the same time to read values from disk. As
 /// many threads again are reserved for tenants that have none.
@@ -46,8 +47,7 @@ struct Shared {
 impl ValueReader {
     pub(crate) fn new(member: Member<Kv>, cache_bytes: usize) -> ValueReader {
         let cache = Mutex::new(ValueCache::new(cache_bytes));
-        let policy = Policy::permits(Limit::Reads, MAX_BLOCKED, usize::MAX);
-        let blocked = FairQueue::new(policy.with_reserve(MAX_BLOCKED));
+        let blocked = FairQueue::new(MAX_BLOCKED, MAX_BLOCKED);
         ValueReader(Arc::new(Shared {
             member,
             runtime: Handle::current(),
@@ -111,7 +111,7 @@ impl ValueReader {
         self,
         work: impl FnOnce(&ValueReader) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let permit = self.0.blocked.acquire(1).await?;
+        let permit = self.0.blocked.acquire(ClientId::current()).await;
         let host = self.0.member.host().clone();
         let work = move || {
             let _permit = permit;

@@ -51,8 +51,7 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// [`AuthError::PasswordTooLong`], or [`Error::Overloaded`] if too many password operations are
-    /// waiting.
+    /// [`AuthError::PasswordTooLong`].
     pub async fn hash_password(&self, password: String) -> Result<Bytes, Error> {
         self.shared.passwords.hash(password, self.host().random_bytes()).await
     }
@@ -61,8 +60,8 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// [`Error::Auth`] if the login is rejected, [`Error::Overloaded`] if a limit is reached, and
-    /// [`Error::Failed`] if the cluster is unavailable.
+    /// [`Error::Auth`] if the login is rejected, and [`Error::Failed`] if the cluster is
+    /// unavailable.
     pub async fn authenticate(
         &self,
         name: String,

@@ -105,11 +105,11 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// Fails if the caller is not root, too many scans wait, or the linearizable read fails. Also
+    /// Fails if the caller is not root, or the linearizable read fails. Also
     /// fails if there are such znodes, and the caller [may not see them](Self::permit_znodes).
     pub async fn held_keys(&self, name: Bytes) -> Result<Executed<(Vec<HeldKey>, u64)>, Error> {
         note(|record| record.key = name.clone());
-        let permit = self.pool().hash_permit().await?;
+        let permit = self.pool().hash_permit().await;
         let state = self.read().await?.state;
         self.permit(&state, Access::Root)?;
         let may_see_znodes = self.permit_znodes(&state);

@@ -5,6 +5,7 @@ use tenure_replica::Failure;
 use tenure_store::{Command, LeaseCommand, LeaseResponse, Rejection};
 use tokio::sync::oneshot;
 
+use crate::admission::client_id::ClientId;
 use crate::admission::memory_budget;
 use crate::error::Error;
 use crate::member::renewals::Renewal;
@@ -56,10 +57,11 @@ impl Service {
         is_pipelined: bool,
     ) -> Result<oneshot::Receiver<Result<KeptAlive, Failure>>, Error> {
         let permits = &self.shared.renewal_permits;
-        let mut permit = is_pipelined.then(|| permits.try_acquire(1)).flatten();
+        let mut permit =
+            is_pipelined.then(|| permits.try_acquire(ClientId::current(), false)).flatten();
         if is_pipelined && permit.is_none() {
             let _unread = memory_budget::unread()?;
-            permit = Some(permits.acquire(1).await?);
+            permit = Some(permits.acquire(ClientId::current()).await);
         }
         let (reply, result) = oneshot::channel();
         self.shared

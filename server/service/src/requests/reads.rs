@@ -16,8 +16,7 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] if the caller may not read the range or the store rejects the request,
-    /// and [`Error::Overloaded`] if too many large reads are waiting.
+    /// [`Error::Rejected`] if the caller may not read the range or the store rejects the request.
     pub async fn first(
         &self,
         state: &Snapshot,
@@ -27,7 +26,7 @@ impl Service {
         if let Some(mut selection) = state.select_within(&request, MAX_INLINE_READ)? {
             return Ok(selection.pairs.next());
         }
-        let permit = self.pool().read_permit().await?;
+        let permit = self.pool().read_permit().await;
         let state = state.clone();
         let selection = self.pool().run_read(permit, move |_| {
             let state = state;

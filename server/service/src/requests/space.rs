@@ -49,7 +49,7 @@ impl Service {
     /// wait.
     pub async fn space(&self, query: Query) -> Result<SpaceReport, Error> {
         note(|record| record.key = Bytes::copy_from_slice(&query.prefix));
-        let permit = self.pool().hash_permit().await?;
+        let permit = self.pool().hash_permit().await;
         let (state, _) = self.state().await?;
         self.permit_prefix(&state, &query.prefix)?;
         let includes_znodes = self.permit_znodes(&state).is_ok();

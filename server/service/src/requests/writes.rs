@@ -10,14 +10,12 @@ use tenure_store::znodes::{MAX_CHECKED_ACL_BYTES, TreeCommand};
 use tenure_store::{
     Caller, CallerCommand, Command, Cost, LeaseResponse, Operation, Rejection, Response, Snapshot,
 };
-use tokio::time::{Duration, Instant};
+use tokio::time::Instant;
 
 use crate::activity::note;
-use crate::admission::fair_queue::Permit;
-use crate::admission::memory_budget;
-use crate::admission::write_admission::{SMALL_BYTES, permit_bytes};
-use crate::admission::write_rates::{Bill, Payer};
-use crate::error::Error;
+use crate::admission::client_id::ClientId;
+use crate::admission::writes::{Bill, Payer, SMALL_BYTES, WritePermit};
+use crate::error::{Error, Limit};
 use crate::member::value_reader::ValueReader;
 use crate::service::{Executed, Service};
 
@@ -35,7 +33,7 @@ struct Checked {
     /// The idempotency key of the write, if it has one.
     conditions: Option<Box<Conditions>>,
     cost: Cost,
-    /// The write's charges to rates; `None` if no rate applies.
+    /// The rates that the write is charged to; `None` if no rate applies.
     bill: Option<Box<Bill>>,
     /// Whether this member's users, which may be stale, deny the write.
     seems_denied: bool,
@@ -140,26 +138,18 @@ impl Service {
             if write.seems_denied {
                 Box::pin(self.confirm_denial(&write.proposal)).await?;
             }
-            let (mut permit, mut arrived) = self.admit(write).await?;
+            let mut permit = self.admit(write).await?;
             if write.cost.depends_on_state() || write.proposal.0.may_read_files() {
-                (permit, arrived) = Box::pin(self.check_state(write, permit, arrived)).await?;
+                permit = Box::pin(self.check_state(write, permit)).await?;
             }
-            let Checked { proposal, conditions, cost, mut bill, .. } = checked?;
-            let admitted = Instant::now();
-            note(|record| record.admitted = Some(admitted));
+            let Checked { proposal, conditions, .. } = checked?;
+            note(|record| record.admitted = Some(permit.admitted_at()));
             let session = renewed_session(&proposal.0);
-            let permit = self.shared.write_window.time(permit);
-            let must_settle = bill.as_mut().is_some_and(|bill| {
-                bill.is_proposed = true;
-                bill.has_user() || cost.depends_on_state() || session.is_some()
-            });
-            let guard: Option<(Box<dyn Send>, _)> = Some((Box::new(permit), admitted - arrived));
-            let written = if must_settle {
-                Box::pin(self.replicate_detached(proposal, conditions, guard, cost, bill)).await
-            } else {
-                let written = self.shared.member.propose_guarded(proposal, conditions, guard).await;
-                written.inspect(|written| self.shared.writes.settle(cost, bill, written.work))
-            };
+            let waited = permit.waited();
+            // The member calls this, so that a client cannot escape a debt by cancelling.
+            let complete = |result: Result<&Written, _>| permit.complete(result.map(|it| it.work));
+            let written =
+                self.shared.member.propose_admitted(proposal, conditions, waited, complete).await;
             if matches!(
                 written,
                 Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. })
@@ -183,32 +173,26 @@ impl Service {
         Ok(state.permit_command(&proposal.0)?)
     }
 
-    /// Waits for the write's rates, and then for a permit. Also returns the time at which the rates
-    /// let the write pass.
-    async fn admit(&self, checked: &mut Checked) -> Result<(Permit, Instant), Error> {
-        if let Some(bill) = &mut checked.bill {
-            Box::pin(self.shared.write_rates.pay(bill, checked.cost)).await?;
-        }
-        let arrived = Instant::now();
-        let bytes = permit_bytes(&checked.cost);
+    /// Waits for the write's rates, and for its turn.
+    async fn admit(&self, checked: &Checked) -> Result<WritePermit, Error> {
+        let bill = checked.bill.as_deref();
         let admission = async {
-            let permit = self.shared.writes.admit(bytes, &self.shared.write_window);
+            let permit = self.shared.writes.admit(ClientId::current(), checked.cost, bill);
             permit.await.map_err(|error| self.not_admitted(error))
         };
         let ((), permit) = tokio::try_join!(biased; self.require_leader(), admission)?;
-        Ok((permit, arrived))
+        Ok(permit)
     }
 
     /// Estimates the cost of an admitted write from the current state, and checks the values that
-    /// it needs. If the write costs much more than it has paid, it is admitted again at that price.
+    /// it needs. If the write costs much more than its share of the window, it is admitted again.
     ///
     /// The estimate follows the admission because a client can change the state while it waits.
     async fn check_state(
         &self,
         checked: &mut Checked,
-        mut permit: Permit,
-        mut arrived: Instant,
-    ) -> Result<(Permit, Instant), Error> {
+        mut permit: WritePermit,
+    ) -> Result<WritePermit, Error> {
         let state = loop {
             // A stale state suffices: values that it does not have yet arrive intact in the log.
             let state = match self.state().await {
@@ -227,31 +211,12 @@ impl Service {
             }
             drop((state, permit));
             checked.cost = cost;
-            (permit, arrived) = self.admit(checked).await?;
+            permit = self.admit(checked).await?;
         };
         if checked.proposal.0.may_read_files() {
             permit = self.check_values(state, &checked.proposal, permit).await?;
         }
-        Ok((permit, arrived))
-    }
-
-    /// Proposes an admitted write and settles its charges in a task of its own, so that a client
-    /// cannot escape a debt by cancelling its request.
-    async fn replicate_detached(
-        &self,
-        proposal: Proposal,
-        conditions: Option<Box<Conditions>>,
-        guard: Option<(Box<dyn Send>, Duration)>,
-        cost: Cost,
-        bill: Option<Box<Bill>>,
-    ) -> Result<Written, Failure> {
-        let shared = self.shared.clone();
-        let replicate = async move {
-            let written = shared.member.propose_guarded(proposal, conditions, guard).await;
-            written.inspect(|written| shared.writes.settle(cost, bill, written.work))
-        };
-        // The task fails only at a shutdown, and the outcome of the write is then unknown.
-        memory_budget::spawn(replicate).await.unwrap_or(Err(Failure::TimedOut))
+        Ok(permit)
     }
 
     /// Notes the result of a write in the request's record, and the client of a lease that the
@@ -311,9 +276,10 @@ impl Service {
     }
 
     fn price(&self, command: Command, payer: Option<Payer<'_>>) -> Checked {
+        let cost = Cost::estimate(&command, None);
         Checked {
-            cost: Cost::estimate(&command, None),
-            bill: self.shared.write_rates.bill(payer, &command),
+            cost,
+            bill: self.shared.writes.bill(payer, &command, cost),
             proposal: Proposal(command),
             conditions: None,
             seems_denied: false,
@@ -328,8 +294,8 @@ impl Service {
         &self,
         state: Snapshot,
         proposal: &Proposal,
-        permit: Permit,
-    ) -> Result<Permit, Error> {
+        permit: WritePermit,
+    ) -> Result<WritePermit, Error> {
         if !state.is_heavy(&proposal.0, MAX_CHECKED_KEYS) {
             return Ok(permit);
         }
@@ -350,7 +316,9 @@ impl Service {
     /// Returns the error for a write that was not admitted. Without a leader, no write in flight
     /// completes, so the load is not the cause, and the client should try another member.
     fn not_admitted(&self, error: Error) -> Error {
-        if self.leadership().borrow().is_available() { error } else { Failure::NoLeader.into() }
+        let is_stalled = error == Error::Overloaded(Limit::Writes);
+        let has_leader = self.leadership().borrow().is_available();
+        if is_stalled && !has_leader { Failure::NoLeader.into() } else { error }
     }
 }
 

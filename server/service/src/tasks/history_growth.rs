@@ -82,12 +82,12 @@ impl History {
 
 /// Adjusts the growth rates until the member stops.
 pub(crate) async fn run(service: Service) {
-    let rates = &service.shared.write_rates;
+    let writes = &service.shared.writes;
     let mut history = History::default();
     let mut warnings = LogThrottle::default();
     loop {
-        while !rates.has_prefixes() {
-            rates.changed.notified().await;
+        while !writes.has_prefixes() {
+            writes.quotas_changed.notified().await;
         }
         let snapshot = |replica: &Replica| replica.store().snapshot();
         let Ok(state) = service.member().inspect(snapshot).await else { return };
@@ -98,7 +98,7 @@ pub(crate) async fn run(service: Service) {
         });
         let Ok(counted) = count.await else { return };
         history = counted;
-        rates.set_growth_rates(|prefix| history.rate(prefix, free));
+        writes.set_growth_rates(|prefix| history.rate(prefix, free));
         if let Some((prefix, history_bytes)) = history.largest_offender(free)
             && warnings.record().is_some()
         {

@@ -16,7 +16,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 pub(crate) use self::client::log_in;
@@ -27,8 +27,6 @@ const PROGRAM: &str = "tenure-kerberos";
 const MAX_TOKEN_BYTES: usize = 64 << 10;
 /// The maximum size of a line from the helper.
 const MAX_LINE_BYTES: u64 = 2 * MAX_TOKEN_BYTES as u64;
-/// The maximum number of connections that wait for the helper.
-const MAX_WAITING: usize = 1024;
 /// The time after which a helper that does not respond is replaced.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -65,7 +63,6 @@ struct Shared {
     names: ShortNames,
     /// The running helper. It is started again by the next login after it has failed.
     helper: Arc<Mutex<Option<Helper>>>,
-    waiting: Semaphore,
     last_login: AtomicU64,
 }
 
@@ -73,8 +70,7 @@ impl Kerberos {
     /// Creates a verifier, without starting its helper.
     pub fn new(keytab: Keytab, names: ShortNames) -> Kerberos {
         let helper = Arc::default();
-        let waiting = Semaphore::new(MAX_WAITING);
-        Kerberos(Arc::new(Shared { keytab, names, helper, waiting, last_login: AtomicU64::new(0) }))
+        Kerberos(Arc::new(Shared { keytab, names, helper, last_login: AtomicU64::new(0) }))
     }
 
     /// The server's principal, or `*` for any principal in its keytab.
@@ -100,11 +96,10 @@ impl Kerberos {
     /// An error says nothing about the credentials. The connection must then be closed without a
     /// response, since a client takes `AuthFailed` as final.
     pub(crate) async fn step(&self, login: Option<u64>, token: &[u8]) -> io::Result<Step> {
-        let Shared { keytab, names, helper, waiting, last_login } = &*self.0;
+        let Shared { keytab, names, helper, last_login } = &*self.0;
         if token.len() > MAX_TOKEN_BYTES {
             return Ok(Step::Refused(format!("the token has more than {MAX_TOKEN_BYTES} bytes")));
         }
-        let _permit = waiting.try_acquire().map_err(|_| io::Error::other("too many logins"))?;
         let mut slot = helper.clone().lock_owned().await;
         let verb = if login.is_some() { "step" } else { "begin" };
         let login = login.unwrap_or_else(|| last_login.fetch_add(1, Relaxed));

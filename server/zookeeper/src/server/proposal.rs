@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_service::admission::write_rates::Payer;
+use tenure_service::admission::writes::Payer;
 use tenure_service::{Error, Service};
 use tenure_store::znodes::TreeCommand;
 use tokio::time::sleep;

@@ -322,41 +322,6 @@ async fn large_writes_of_one_client_do_not_starve_other_writes() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn a_large_write_that_cannot_be_queued_is_refused_before_its_body_arrives() {
-    let mut cluster =
-        Cluster::with_flags(3, &[DEFAULT_TIMEOUT, "--drain-without-leader=false"]).await;
-    // Without a quorum no write completes, so the queue of writes fills up.
-    cluster.members[1..].iter_mut().for_each(Member::kill);
-    let port = cluster.members[0].client_port;
-    let put = PutRequest {
-        key: "greedy".into(),
-        value: vec![7; 1_400_000].into(),
-        ..PutRequest::default()
-    };
-    let whole = GreedyClient {
-        path: "/etcdserverpb.KV/Put",
-        data: framed(&put),
-        is_whole: true,
-        requests: 1,
-    };
-    let begun = GreedyClient { data: whole.data.slice(..100), is_whole: false, ..whole.clone() };
-    let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
-    let (sender, connection) = h2::client::handshake(stream).await.expect("it speaks HTTP/2");
-    tokio::spawn(connection);
-    let mut waiting = Vec::new();
-    let response = eventually("it is answered", async || {
-        waiting.push(whole.request(&sender).await.expect("a request"));
-        let (response, _rest) = begun.request(&sender).await.expect("a request");
-        timeout(Duration::from_millis(250), response).await.ok()
-    })
-    .await;
-    let status =
-        tonic::Status::from_header_map(response.expect("a response").headers()).expect("a status");
-    assert_eq!(status.message(), "etcdserver: too many requests");
-}
-
-#[tokio::test]
-#[ignore = "overload"]
 async fn password_guessing_does_not_starve_other_logins() {
     let cluster = Cluster::with_flags(1, &[BUDGET]).await;
     let port = cluster.members[0].client_port;

@@ -124,6 +124,12 @@ impl AnyOutput {
         output.downcast::<TypedOutput<M>>().expect("the output is of this machine").0
     }
 
+    /// Like [`Self::downcast`], for a reference.
+    pub fn downcast_ref<M: StateMachine>(&self) -> &M::Output {
+        let output: &dyn Any = &*self.0;
+        &output.downcast_ref::<TypedOutput<M>>().expect("the output is of this machine").0
+    }
+
     /// Encodes the output for a session. Returns `None` if that fails.
     pub(crate) fn encode(&self) -> Option<Bytes> {
         self.0.encode()

@@ -63,7 +63,7 @@ impl Converter {
                     Direction::Request => pool.decoding_permit().await,
                     Direction::Response => pool.read_permit().await,
                 };
-                let result = pool.run_read(permit.map_err(to_status)?, |_| work());
+                let result = pool.run_read(permit, |_| work());
                 result.await.map_err(|_| ApiError::Stopped)?
             };
             reserved.release(bytes);

@@ -415,11 +415,11 @@ impl Dispatcher {
         self.delivery.flush();
         let mut work = 0;
         while work < TURN_WORK
-            && let Some(next) = self.turns.peek(|_| true)
+            && let Some((next, _)) = self.turns.peek()
         {
-            let stream = self.turns.pop(Instant::now(), next);
+            let stream = self.turns.pop(next);
             let counted = self.take_turn(stream);
-            self.turns.settle(next.client(), counted as usize);
+            self.turns.settle(next.client(), 0, counted as usize);
             work += counted + MIN_TURN_WORK as u64;
             self.delivery.flush();
         }
@@ -441,7 +441,7 @@ impl Dispatcher {
         if let Some(subscriber) = self.streams.get_mut(&stream)
             && !std::mem::replace(&mut subscriber.is_scheduled, true)
         {
-            self.turns.push(Instant::now(), subscriber.client, MIN_TURN_WORK, stream);
+            self.turns.push(subscriber.client, MIN_TURN_WORK, stream);
         }
     }
 

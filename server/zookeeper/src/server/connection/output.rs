@@ -184,7 +184,7 @@ impl Connection {
     async fn encode_large(&mut self, mut encoder: Encoder) -> Result<(), Error> {
         let pool = self.server.service.pool();
         let mut out = std::mem::take(&mut self.out);
-        let permit = pool.read_permit().await?;
+        let permit = pool.read_permit().await;
         let job = pool.run_read(permit, move |_| {
             let unfinished = (!encoder.put_short(&mut out)).then(|| {
                 encoder.put_start(&mut out);

@@ -85,6 +85,15 @@ impl Pairs {
         Self { source: Source::InPlace(records), keys_only, values: Some(values.clone()) }
     }
 
+    /// The memory of the list of the remaining pairs in bytes, without their keys and values.
+    pub fn list_bytes(&self) -> usize {
+        match &self.source {
+            Source::Listed(records) => size_of_val(records.as_slice()),
+            Source::InPlace(_) => 0,
+            Source::Created(pairs) => size_of_val(pairs.as_slice()),
+        }
+    }
+
     /// Calls `look` for each remaining key-value pair, without advancing the iterator.
     pub fn visit(&self, mut look: impl FnMut(KeyValueRef<'_>)) {
         match &self.source {

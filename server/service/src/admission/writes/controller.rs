@@ -1,0 +1,273 @@
+//! Decides when each write is proposed. This is a value without clock, task or lock.
+//!
+//! A write first waits for its [rates](super::rates), and then in a fair queue for a share of the
+//! [window](super::window). The inputs are arrivals, cancellations, completions and the time. After
+//! each, the caller must take all [decisions](Controller::poll).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tenure_net::DelaySample;
+use tenure_store::{Cost, Work};
+use tokio::time::{Duration, Instant};
+
+use super::bill::{Bill, RateTable};
+use super::rates::{Payment, Rates, Wait};
+use super::window::{Window, share_bytes};
+use crate::admission::client_id::ClientId;
+use crate::admission::scheduler::Ticket;
+use crate::admission::slots::{Demand, Slot, Slots};
+use crate::error::Limit;
+
+/// The share of the window by which a client may be ahead of its turn. So a client with small
+/// writes is not delayed by its own earlier ones.
+const CREDIT_BYTES: u64 = 1 << 20;
+
+/// The number of a waiting write.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct WriteId(u64);
+
+/// A write that has arrived.
+pub(super) struct Write {
+    client: ClientId,
+    estimate: Cost,
+    payment: Option<Box<Payment>>,
+}
+
+/// A write that may be proposed, and must then be [completed](Controller::complete).
+pub(super) struct Admitted {
+    write: Write,
+    slot: Slot,
+    /// The times at which its rates and the window have let the write pass.
+    pub(super) paid_at: Instant,
+    pub(super) admitted_at: Instant,
+    in_flight_bytes: usize,
+}
+
+/// What has become of an admitted write.
+#[derive(Clone, Copy)]
+pub(super) enum Outcome {
+    Executed(Work),
+    NotExecuted,
+    Unknown,
+}
+
+/// The parts of a write's latency that are not spent in the network's queues.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Unqueued {
+    /// The latency that distance and disks explain.
+    pub(super) base: Duration,
+    /// The time for which the write has waited for this member's disk or state machine.
+    pub(super) local: Duration,
+}
+
+struct Waiting {
+    write: Write,
+    place: Place,
+    expires: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+enum Place {
+    Rate(Ticket),
+    Window { ticket: Ticket, paid_at: Instant },
+}
+
+/// The writes that wait at one member, or are in flight.
+pub(super) struct Controller {
+    rates: Rates,
+    window: Window,
+    slots: Slots<WriteId>,
+    waiting: BTreeMap<WriteId, Waiting>,
+    expiries: BTreeSet<(Instant, WriteId)>,
+    last_id: WriteId,
+    /// The time without any executed write after which the cluster is taken to be unavailable.
+    request_timeout: Duration,
+    executed_at: Instant,
+}
+
+impl Write {
+    pub(super) fn new(client: ClientId, estimate: Cost, bill: Option<&Bill>) -> Write {
+        let payment = bill.and_then(|bill| Payment::new(bill.clone(), estimate));
+        Write { client, estimate, payment: payment.map(Box::new) }
+    }
+
+    fn demand(&self) -> Demand {
+        Demand { client: self.client, cost: share_bytes(&self.estimate), may_use_reserve: true }
+    }
+}
+
+impl Controller {
+    pub(super) fn new(
+        now: Instant,
+        election_timeout: Duration,
+        request_timeout: Duration,
+    ) -> Controller {
+        let window = Window::new(election_timeout);
+        Controller {
+            rates: Rates::default(),
+            slots: Slots::new(window.limits(), CREDIT_BYTES),
+            window,
+            waiting: BTreeMap::new(),
+            expiries: BTreeSet::new(),
+            last_id: WriteId(0),
+            request_timeout,
+            executed_at: now,
+        }
+    }
+
+    /// Admits a write at once, or returns the id under which it waits.
+    pub(super) fn arrive(&mut self, now: Instant, write: Write) -> Result<Admitted, WriteId> {
+        self.last_id.0 += 1;
+        let id = self.last_id;
+        self.advance(now, id, write, false).ok_or(id)
+    }
+
+    /// Forgets a write that is still waiting.
+    pub(super) fn cancel(&mut self, now: Instant, id: WriteId) {
+        let Waiting { write, place, .. } = self.take_waiting(id);
+        match (place, &write.payment) {
+            (Place::Window { ticket, .. }, _) => self.slots.remove(ticket),
+            (Place::Rate(ticket), Some(payment)) => self.rates.withdraw(now, payment, ticket),
+            (Place::Rate(_), None) => unreachable!("only a write with a bill waits for a rate"),
+        }
+        self.settle(now, &write, Outcome::NotExecuted);
+    }
+
+    /// Ends a write that was admitted.
+    pub(super) fn complete(
+        &mut self,
+        now: Instant,
+        admitted: &Admitted,
+        outcome: Outcome,
+        unqueued: Unqueued,
+    ) {
+        if let Outcome::Executed(_) = outcome {
+            self.executed_at = now;
+        }
+        if let Outcome::Executed(_) | Outcome::Unknown = outcome {
+            self.window.on_completed(DelaySample {
+                bytes: admitted.slot.cost,
+                // The last write of a batch completes alone, but has not waited alone.
+                in_flight_bytes: admitted.in_flight_bytes.max(self.slots.used()),
+                delay: (now - admitted.admitted_at).saturating_sub(unqueued.base + unqueued.local),
+                base_delay: unqueued.base,
+            });
+            self.slots.limits = self.window.limits();
+        }
+        let cost = self.settle(now, &admitted.write, outcome);
+        self.slots.release(&admitted.slot, cost.as_ref().map_or(0, share_bytes));
+    }
+
+    /// Returns the next decision about a waiting write: its admission, or the limit that refuses it.
+    pub(super) fn poll(&mut self, now: Instant) -> Option<(WriteId, Result<Admitted, Limit>)> {
+        if self.waiting.is_empty() && self.rates.next_deadline().is_none() {
+            return None;
+        }
+        while let Some(id) = self.rates.pop(now) {
+            let write = self.take_waiting(id).write;
+            if let Some(admitted) = self.advance(now, id, write, true) {
+                return Some((id, Ok(admitted)));
+            }
+        }
+        if let Some((id, slot)) = self.slots.pop() {
+            let Waiting { write, place, .. } = self.take_waiting(id);
+            let Place::Window { paid_at, .. } = place else { unreachable!("it was in that queue") };
+            return Some((id, Ok(self.admit(now, write, slot, paid_at))));
+        }
+        self.expire(now).map(|(id, limit)| (id, Err(limit)))
+    }
+
+    /// The time at which [`Self::poll`] must be called even without another input.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let expiry = self.expiries.first().map(|&(at, _)| at);
+        expiry.into_iter().chain(self.rates.next_deadline()).min()
+    }
+
+    /// The share of the window and its reserve that the writes in flight take.
+    pub(super) fn in_flight_bytes(&self) -> usize {
+        self.slots.used()
+    }
+
+    pub(super) fn rates(&self) -> &Arc<RateTable> {
+        self.rates.table()
+    }
+
+    pub(super) fn set_rates(&mut self, now: Instant, table: RateTable) {
+        self.rates.set_table(now, table);
+    }
+
+    /// Charges a write what it finally owes, and returns that: its counted work, the size of its
+    /// request if the work is unknown, and nothing if it was not executed.
+    fn settle(&mut self, now: Instant, write: &Write, outcome: Outcome) -> Option<Cost> {
+        let cost = match outcome {
+            Outcome::Executed(work) => Some(write.estimate.settled(work)),
+            Outcome::Unknown => Some(write.estimate.settled(Work::default())),
+            Outcome::NotExecuted => None,
+        };
+        if let Some(payment) = &write.payment {
+            self.rates.settle(now, payment, cost.as_ref());
+        }
+        cost
+    }
+
+    /// Takes a write through its remaining rates and into the window, or queues it on the way.
+    fn advance(
+        &mut self,
+        now: Instant,
+        id: WriteId,
+        mut write: Write,
+        has_turn: bool,
+    ) -> Option<Admitted> {
+        if let Some(payment) = &mut write.payment
+            && let Err(wait) = self.rates.pay(now, id, write.client, payment, has_turn)
+        {
+            let Wait { ticket, expires } = wait;
+            self.put_waiting(id, Waiting { write, place: Place::Rate(ticket), expires });
+            return None;
+        }
+        let demand = write.demand();
+        if let Some(slot) = self.slots.try_take(demand) {
+            return Some(self.admit(now, write, slot, now));
+        }
+        let place = Place::Window { ticket: self.slots.push(demand, id), paid_at: now };
+        self.put_waiting(id, Waiting { write, place, expires: Some(now + self.request_timeout) });
+        None
+    }
+
+    fn admit(&self, now: Instant, write: Write, slot: Slot, paid_at: Instant) -> Admitted {
+        Admitted { write, slot, paid_at, admitted_at: now, in_flight_bytes: self.slots.used() }
+    }
+
+    /// Refuses a write that is in excess of its rate, or that waits while no write is executed.
+    fn expire(&mut self, now: Instant) -> Option<(WriteId, Limit)> {
+        let stalls_at = self.executed_at + self.request_timeout;
+        while let Some(&(_, id)) = self.expiries.first().filter(|(at, _)| *at <= now) {
+            let limit = match self.waiting[&id].place {
+                Place::Rate(_) => Limit::WriteRate,
+                Place::Window { .. } if stalls_at <= now => Limit::Writes,
+                Place::Window { .. } => {
+                    let waiting = self.take_waiting(id);
+                    self.put_waiting(id, Waiting { expires: Some(stalls_at), ..waiting });
+                    continue;
+                }
+            };
+            self.cancel(now, id);
+            return Some((id, limit));
+        }
+        None
+    }
+
+    fn put_waiting(&mut self, id: WriteId, waiting: Waiting) {
+        self.expiries.extend(waiting.expires.map(|at| (at, id)));
+        self.waiting.insert(id, waiting);
+    }
+
+    fn take_waiting(&mut self, id: WriteId) -> Waiting {
+        let waiting = self.waiting.remove(&id).expect("the write is waiting");
+        if let Some(at) = waiting.expires {
+            self.expiries.remove(&(at, id));
+        }
+        waiting
+    }
+}

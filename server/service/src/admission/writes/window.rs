@@ -1,0 +1,71 @@
+//! The window: the total cost of the writes that a member may have in flight.
+//!
+//! Every write and lease renewal waits behind all writes in flight. So the window is small, and on
+//! a slow link it follows the time that writes spend in the network's queues. The time for disks
+//! and for applying does not count: these get more efficient with larger batches.
+
+use std::time::Duration;
+
+use tenure_net::{DelayControl, DelaySample};
+use tenure_store::Cost;
+
+use crate::admission::slots::Limits;
+
+/// The largest window. It fills a TCP connection with Linux's default buffers at any distance.
+pub(super) const MAX_BYTES: usize = 4 << 20;
+/// The window of a member that has just started: half a second at 1 Mbit/s.
+const INITIAL_BYTES: usize = 64 << 10;
+/// The smallest window. Those of five members together take under two seconds at 100 kbit/s.
+const MIN_BYTES: usize = 4 << 10;
+/// The largest reserve, and the number of tenants whose allowances it covers.
+const RESERVE_BYTES: usize = 512 << 10;
+const RESERVE_TENANTS: usize = 8;
+/// The share of the window that each write takes in addition to its cost.
+const WRITE_BYTES: usize = 512;
+/// The weight of apply. Several threads share the work for an entry's bytes, but all later writes
+/// and linearizable reads wait for the one thread that applies it.
+const APPLY_WEIGHT: u64 = 2;
+/// The least that an [uncertain operation](Cost::uncertain_operations) takes of the window.
+const MARGIN_BYTES: u64 = 32 << 10;
+
+const _: () = assert!(WRITE_BYTES < MIN_BYTES && MIN_BYTES < INITIAL_BYTES);
+const _: () = assert!(INITIAL_BYTES < MAX_BYTES && 2 * RESERVE_BYTES <= MAX_BYTES);
+// A tenant that writes one key with an uncertain cost still gets the reserve.
+const _: () = assert!(WRITE_BYTES + (MARGIN_BYTES as usize) < RESERVE_BYTES / RESERVE_TENANTS);
+// The leader refuses no write of seven members, even if each window ends with a request as large.
+const _: () = assert!(
+    7 * (2 * MAX_BYTES + RESERVE_BYTES) <= tenure_raft::Options::DEFAULT_MAX_UNCOMMITTED_BYTES
+);
+
+/// Returns the share of the window that a write takes while it is in flight.
+pub(super) fn share_bytes(cost: &Cost) -> usize {
+    let apply_bytes = APPLY_WEIGHT * cost.apply_bytes();
+    let margin_bytes = MARGIN_BYTES * cost.uncertain_operations();
+    WRITE_BYTES + cost.bytes().max(apply_bytes).max(margin_bytes) as usize
+}
+
+/// The size of the window, with the rule that changes it.
+pub(super) struct Window {
+    bytes: usize,
+    target_delay: Duration,
+}
+
+impl Window {
+    pub(super) fn new(election_timeout: Duration) -> Window {
+        Window { bytes: INITIAL_BYTES, target_delay: election_timeout * 3 / 4 }
+    }
+
+    /// Returns the window with its reserve, which a slow link shrinks too.
+    pub(super) fn limits(&self) -> Limits {
+        let reserve = RESERVE_BYTES.min(self.bytes / 2);
+        Limits { capacity: self.bytes, reserve, allowance: reserve / RESERVE_TENANTS }
+    }
+
+    /// Follows the delay of a write that has completed.
+    pub(super) fn on_completed(&mut self, sample: DelaySample) {
+        // On a long link, TCP takes a round trip to repair each loss, which is no sign of a queue.
+        let target = sample.base_delay.clamp(self.target_delay, 3 * self.target_delay);
+        let control = DelayControl { target, min_bytes: MIN_BYTES, max_bytes: MAX_BYTES };
+        self.bytes = control.next_window(self.bytes, sample);
+    }
+}
