@@ -1,7 +1,6 @@
 //! Adapts [`Service`] to gRPC: errors become statuses, and responses get etcd's header.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName};
 use futures_util::FutureExt;
@@ -9,19 +8,22 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_kv::{Once, ReadPoint};
 use tenure_replica::Identity;
-use tenure_service::Service;
-use tenure_store::{Access, Caller, Execution, Operation, Snapshot};
+use tenure_service::{RequestContext, Service};
+use tenure_store::{Access, Execution, Operation, Snapshot};
 use tonic::{Request, Status};
 
+use crate::auth::Credentials;
 use crate::convert::{Responder, to_status};
 use crate::grpc::cancellation::requires_leader;
 use crate::metrics::Metrics;
 
-/// The context that every gRPC handler needs: the service and the metrics. Cheap to clone.
+/// The service in the context of one request, with the metrics. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Handle {
     pub(crate) service: Service,
     pub(crate) metrics: Arc<Metrics>,
+    /// The common name in the client's certificate, if certificates identify users.
+    pub(crate) common_name: Option<Arc<str>>,
 }
 
 /// The result of a request that was executed.
@@ -42,17 +44,29 @@ impl<T> Executed<T> {
 }
 
 impl Handle {
-    /// Returns a handle that acts for the caller of a request.
-    pub(crate) fn for_request<T>(&self, request: &Request<T>) -> Handle {
-        let caller = request.extensions().get::<Arc<Caller>>().cloned();
-        Handle { service: self.service.with_caller(caller), metrics: self.metrics.clone() }
+    /// Returns a handle for a request on a connection whose certificate has `common_name`.
+    pub(crate) fn for_request(
+        &self,
+        context: RequestContext,
+        common_name: Option<Arc<str>>,
+    ) -> Handle {
+        Handle {
+            service: self.service.with_context(context),
+            metrics: self.metrics.clone(),
+            common_name,
+        }
     }
 
-    /// Returns a handle whose requests are refused if the member would not complete them within
-    /// `patience`, or within its request timeout.
-    pub(crate) fn steered(&self, patience: Option<Duration>) -> Handle {
-        let service = self.service.clone().steered(patience.unwrap_or(Duration::MAX));
-        Handle { service, metrics: self.metrics.clone() }
+    /// Returns the credentials of the request that has these headers.
+    pub(crate) fn credentials(&self, headers: &HeaderMap) -> Credentials {
+        Credentials::new(headers, self.common_name.clone())
+    }
+
+    /// Returns the same handle without the record, for a stream whose messages have their own.
+    pub(crate) fn unrecorded(&self) -> Handle {
+        let mut handle = self.clone();
+        handle.service.context_mut().recording = None;
+        handle
     }
 
     pub(crate) fn permit(&self, state: &Snapshot, access: Access<'_>) -> Result<(), Status> {

@@ -13,6 +13,7 @@
 pub mod activity;
 pub mod admission;
 mod auth;
+mod context;
 mod error;
 mod member;
 mod metrics;
@@ -25,6 +26,7 @@ pub mod watch;
 
 pub use auth::jwt::{Jwt, JwtSettings, SignMethod};
 pub use auth::passwords::RootPassword;
+pub use context::RequestContext;
 pub use error::{AuthError, Error, Limit};
 pub use member::fitness::{Draining, Fitness};
 pub use member::key_space::KeyOptions;

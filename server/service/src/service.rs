@@ -6,12 +6,15 @@ use std::sync::{Arc, OnceLock};
 use tenure_kv::{Kv, KvReplica, ReadPoint, Replica, Status};
 use tenure_replica::{Failure, Identity, MemberChange};
 use tenure_runtime::{Host, Leadership, Member};
-use tenure_store::{Access, Caller, HashKv, Limits, LostValue, QuotaLimits, Snapshot, Users};
+use tenure_store::{
+    Access, Caller, HasValues, HashKv, Limits, LostValue, QuotaLimits, Snapshot, Users,
+};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Duration, Instant, timeout};
 
-use crate::activity::{LoadTable, Origin, Recorder, describe_change, note};
+use crate::activity::{LoadTable, Origin, Record, Recorder, describe_change};
 use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::client_id::ClientId;
 use crate::admission::connections::Connections;
 use crate::admission::fair_queue::FairQueue;
 use crate::admission::memory_budget::MemoryBudget;
@@ -19,6 +22,7 @@ use crate::admission::writes::WriteAdmission;
 use crate::auth::jwt::Jwt;
 use crate::auth::passwords::Passwords;
 use crate::auth::tokens::AcceptedTokens;
+use crate::context::RequestContext;
 use crate::error::{Error, Limit};
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::fitness::Fitness;
@@ -36,15 +40,11 @@ use crate::watch::Hub;
 /// A function that adds the watches of a front end to a table.
 pub type CountWatches = Box<dyn Fn(&mut LoadTable) + Send + Sync>;
 
-/// A handle to the service that makes requests on behalf of one caller. Cheap to clone.
+/// A handle to the service that makes requests in one [context](RequestContext). Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
     pub(crate) shared: Arc<Shared>,
-    /// The caller on whose behalf requests are made; `None` if the client has not authenticated.
-    caller: Option<Arc<Caller>>,
-    /// The time for which the client waits, if its requests are refused while the member drains.
-    /// Otherwise they wait for their timeout.
-    pub(crate) patience: Option<Duration>,
+    context: RequestContext,
 }
 
 /// The settings and components that all clones of a [`Service`] share.
@@ -146,25 +146,53 @@ impl<T> Executed<T> {
 
 impl Service {
     pub(crate) fn new(shared: Shared) -> Service {
-        Service { shared: Arc::new(shared), caller: None, patience: None }
+        Service { shared: Arc::new(shared), context: RequestContext::default() }
     }
 
     // ---- Callers --------------------------------------------------------------------------------
 
-    /// Returns a handle to the same service that makes requests on behalf of `caller`.
+    /// Returns a handle to the same service that makes requests in `context`.
     #[must_use]
-    pub fn with_caller(&self, caller: Option<Arc<Caller>>) -> Service {
-        Service { shared: self.shared.clone(), caller, patience: self.patience }
+    pub fn with_context(&self, context: RequestContext) -> Service {
+        Service { shared: self.shared.clone(), context }
+    }
+
+    /// Returns a handle like this one that makes requests on behalf of `caller`.
+    #[must_use]
+    pub fn with_caller(&self, caller: Option<Caller>) -> Service {
+        let mut service = self.clone();
+        service.context.set_caller(caller);
+        service
+    }
+
+    /// The context in which requests are made.
+    pub fn context(&self) -> &RequestContext {
+        &self.context
+    }
+
+    /// The same as [`Self::context`], for changes.
+    pub fn context_mut(&mut self) -> &mut RequestContext {
+        &mut self.context
+    }
+
+    /// See [`RequestContext::client_id`].
+    pub fn client_id(&self) -> ClientId {
+        self.context.client_id()
+    }
+
+    /// See [`RequestContext::note`].
+    pub fn note(&self, change: impl FnOnce(&mut Record)) {
+        self.context.note(change);
     }
 
     /// Returns a handle whose caller is the member itself, which has all permissions.
     pub(crate) fn as_member(&self) -> Service {
-        self.with_caller(self.is_auth_enabled().then(|| Arc::new(Caller::Member)))
+        self.with_caller(self.is_auth_enabled().then_some(Caller::Member))
     }
 
     /// The caller on whose behalf requests are made.
     pub fn caller(&self) -> Option<&Caller> {
-        self.caller.as_deref()
+        self.context.caller()
     }
 
     /// Whether authentication is enabled, as far as this member knows.
@@ -187,7 +215,7 @@ impl Service {
     /// Checks the caller's permission for `access` against the users and roles in `state`. Fails
     /// with [`Error::Rejected`] if permission is denied.
     pub fn permit(&self, state: &Snapshot, access: Access<'_>) -> Result<(), Error> {
-        note(|record| record.revision = state.revision());
+        self.note(|record| record.revision = state.revision());
         Ok(state.permit(self.caller(), access)?)
     }
 
@@ -216,12 +244,12 @@ impl Service {
     /// [`Error::Failed`] if the read cannot be confirmed, for example without a leader, and
     /// [`Error::Overloaded`] if too many requests are pending.
     pub async fn read(&self) -> Result<ReadPoint, Error> {
-        note(|record| {
+        self.note(|record| {
             record.admitted = Some(*record.received.get_or_insert_with(Instant::now));
         });
         self.require_leader().await?;
         let read = self.shared.reads.read(&self.shared.member).await;
-        note(|record| record.executed = Some(Instant::now()));
+        self.note(|record| record.executed = Some(Instant::now()));
         read.map_err(|failure| self.failed(failure))
     }
 
@@ -281,7 +309,7 @@ impl Service {
     /// [`Error::ChangeRefused`] if the leader rejects the change, and [`Error::Failed`] if the
     /// request fails.
     pub async fn change_members(&self, change: MemberChange, force: bool) -> Result<(), Error> {
-        note(|record| record.detail = describe_change(&change));
+        self.note(|record| record.detail = describe_change(&change));
         self.require_leader().await?;
         Ok(self
             .shared
@@ -374,6 +402,18 @@ impl Service {
     /// The thread pool for large reads, hashes and password checks.
     pub fn pool(&self) -> &Arc<BlockingPool> {
         &self.shared.pool
+    }
+
+    /// Loads the values that a small response refers to.
+    ///
+    /// # Errors
+    ///
+    /// As for [`ValueReader::read`].
+    pub fn load_values<T: HasValues + Send + 'static>(
+        &self,
+        response: T,
+    ) -> impl Future<Output = Result<T, Error>> {
+        self.shared.values.load(self.client_id(), response)
     }
 
     /// The reader that loads the values of responses from value files.

@@ -1,7 +1,6 @@
 //! Tests of the service in one process, with an in-memory disk and a paused clock, so that hours
 //! pass in milliseconds.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -134,8 +133,7 @@ fn a_token_expires_only_when_it_is_idle() {
 
         let token = login("secret").await.unwrap().response;
         for _ in 0..3 {
-            let root =
-                service.with_caller(service.caller_of_token(&token).await.unwrap().map(Arc::new));
+            let root = service.with_caller(service.caller_of_token(&token).await.unwrap());
             root.execute(put("k", 0), 0).await.unwrap();
             sleep(299 * SECOND).await;
         }
@@ -147,7 +145,7 @@ fn a_token_expires_only_when_it_is_idle() {
 #[test]
 fn an_idle_watch_gets_progress_notifications_and_then_its_event() {
     run(Options::default(), async |service| {
-        let (mut requests, mut responses) = service.watches().open(None);
+        let (mut requests, mut responses) = service.watches().open(service.context());
         let started = Instant::now();
         requests.ready().await.unwrap();
         requests.create(

@@ -56,7 +56,7 @@ impl RunningMember {
         let (publish_service, service) = watch::channel(None);
         let (serves_clients, gate) = watch::channel(false);
         let on_start: OnStart = Box::new(move |service| {
-            publish_service.send_replace(Some(service.with_caller(Some(Arc::new(Caller::Member)))));
+            publish_service.send_replace(Some(service.with_caller(Some(Caller::Member))));
             let mut gate = gate.clone();
             let probes = probes.clone();
             Box::pin(async move {

@@ -10,19 +10,14 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use tenure_kv::ReadPoint;
-use tenure_service::admission::memory_budget;
-use tenure_service::{Error, Service, activity};
+use tenure_service::{Error, Service};
 use tenure_store::{Caller, Proof, Rejection, Users};
-use tonic::{Request, Status};
+use tonic::Status;
 
 use crate::auth::ready;
 use crate::convert::{as_etcd, rejected, to_status};
 use crate::grpc::compat;
 use crate::methods::{Method, Rule, WATCH};
-
-/// The common name in the client's certificate, stored as an extension of each request.
-#[derive(Clone)]
-pub(crate) struct CommonName(pub(crate) Arc<str>);
 
 /// The token and the certificate name that a client has presented with a call.
 pub(crate) struct Credentials {
@@ -37,12 +32,6 @@ impl Credentials {
         let is_from_gateway = headers.contains_key("grpcgateway-accept");
         let common_name = if is_from_gateway { None } else { common_name };
         Credentials { token: token(headers).cloned(), common_name }
-    }
-
-    /// Extracts the credentials from a request that a handler has received.
-    pub(crate) fn from_request<T>(request: &Request<T>) -> Credentials {
-        let common_name = request.extensions().get::<CommonName>().map(|name| name.0.clone());
-        Credentials::new(request.metadata().as_ref(), common_name)
     }
 
     /// Returns the user whom the certificate names. A call keeps that user even while
@@ -63,15 +52,7 @@ impl Credentials {
 
     /// Returns a handle to the service that acts for the caller whom these credentials identify.
     pub(crate) async fn apply_to(&self, service: &Service) -> Result<Service, Error> {
-        Ok(service.with_caller(self.caller(service).await?.map(Arc::new)))
-    }
-}
-
-/// Attributes the current request to the caller, in admission control and in its record.
-pub(crate) fn note_user(caller: Option<&Caller>) {
-    if let Some(Caller::User { name, .. }) = caller {
-        memory_budget::set_user(name);
-        activity::note(|record| record.origin.set_user(name));
+        Ok(service.with_caller(self.caller(service).await?))
     }
 }
 
@@ -91,23 +72,24 @@ pub(crate) fn is_anybody(service: &Service, headers: &HeaderMap) -> bool {
 
 /// Identifies the caller of a gRPC call, and checks that the caller may use the method at `path`.
 ///
-/// Returns `None` for an anonymous caller, and for a method that needs no authentication. Fails if
+/// The caller becomes that of `service`, unless the method needs no authentication. Fails if
 /// the caller may not use the method at all; checks that depend on the request are left to the
 /// handler.
 pub(crate) async fn identify(
-    service: &Service,
+    service: &mut Service,
     path: &str,
     credentials: &Credentials,
-) -> Result<Option<Caller>, Status> {
-    let Some((name, _)) = compat::service_and_method(path) else { return Ok(None) };
+) -> Result<(), Status> {
+    let Some((name, _)) = compat::service_and_method(path) else { return Ok(()) };
     let &Method { rule, kind, .. } = Method::at(path);
     // etcd's Go client sends its expired token with the Authenticate call that is to replace it.
     if rule == Rule::Nobody {
+        service.context_mut().set_caller(None);
         // A client that is told that authentication is disabled goes on without a token.
         if name == "etcdserverpb.Auth" {
             ready::wait_for_required_auth(service).await?;
         }
-        return Ok(None);
+        return Ok(());
     }
     let identified = async {
         ready::wait(service, kind).await?;
@@ -118,14 +100,15 @@ pub(crate) async fn identify(
             Err(error) if name == WATCH && error == Error::INVALID_TOKEN => None,
             caller => caller.map_err(to_status)?,
         };
-        note_user(caller.as_ref());
+        service.context_mut().set_caller(caller);
+        let caller = service.caller();
         // An anonymous call is rejected before its request is read. Watches are the exception:
         // their stream opens, and each watch is then cancelled.
         let is_left_to_handler = rule == Rule::Request && (caller.is_some() || name == WATCH);
         if is_left_to_handler || !service.is_auth_enabled() {
-            return Ok(caller);
+            return Ok(());
         }
-        let checker = |users: &Users| users.permit(caller.as_ref(), rule == Rule::Root);
+        let checker = |users: &Users| users.permit(caller, rule == Rule::Root);
         let mut permitted = checker(&service.users().borrow());
         // This member may lack the latest changes to users and roles, so check again after a
         // linearizable read.
@@ -134,8 +117,7 @@ pub(crate) async fn identify(
         {
             permitted = checker(state.users());
         }
-        permitted.map_err(|why| rejected(Rejection::User(why)))?;
-        Ok(caller)
+        permitted.map_err(|why| rejected(Rejection::User(why)))
     };
     // etcd implements these two services as clients of itself, so their errors lose the code.
     let is_of_claims = name.starts_with("v3lockpb.") || name.starts_with("v3electionpb.");

@@ -3,4 +3,4 @@
 mod caller;
 mod ready;
 
-pub(crate) use caller::{CommonName, Credentials, identify, is_anybody, note_user};
+pub(crate) use caller::{Credentials, identify, is_anybody};

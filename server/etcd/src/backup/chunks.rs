@@ -1,11 +1,11 @@
 //! Sends a file to a client in chunks, while another thread generates it.
 
 use prost::Message;
-use tenure_service::Error;
 use tenure_service::admission::blocking_pool::spawn_low_priority;
 use tenure_service::admission::fair_queue::Permit;
 use tenure_service::admission::memory_budget::Reservation;
 use tenure_service::admission::stall_timeout::{MAX_STALL, StallTimeout};
+use tenure_service::{Error, RequestContext};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -32,12 +32,13 @@ pub(crate) type Sink<'a, T> = &'a mut dyn FnMut(T) -> Result<(), Error>;
 /// transfer is therefore aborted if the client falls below a minimum rate.
 pub(crate) fn stream<T: Message + 'static>(
     permit: Permit,
+    context: &RequestContext,
     write: impl FnOnce(Sink<'_, T>) -> Result<(), Error> + Send + 'static,
 ) -> Result<Chunks<T>, Error> {
     let (chunks, stream) = mpsc::channel(QUEUED_CHUNKS);
     let final_status = chunks.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
     let runtime = Handle::current();
-    let client = Reservation::for_current_client();
+    let client = context.reservation();
     let started = spawn_low_priority("snapshot", move || {
         let mut timeout = StallTimeout::new(Instant::now(), MAX_STALL).with_min_rate();
         let mut send = |chunk: T| {

@@ -16,7 +16,7 @@ use http_body::{Frame, SizeHint};
 use tenure_service::admission::blocking_pool::BlockingPool;
 use tenure_service::admission::response_stream::{self, ResponseStream, Source};
 use tenure_service::admission::stall_timeout::MAX_STALL;
-use tenure_service::{Error, Service};
+use tenure_service::{Error, RequestContext, Service};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -43,7 +43,7 @@ impl LargeResponse {
     ) -> LargeResponse {
         let values = service.values().clone();
         let message = Message::new(chunks, Box::new(move |value| values.read(value)), shared);
-        let body = LargeBody::new(service.pool(), message, MAX_STALL);
+        let body = LargeBody::new(service.pool(), service.context(), message, MAX_STALL);
         LargeResponse(Arc::new(Mutex::new(Some(body))))
     }
 
@@ -124,9 +124,14 @@ struct LargeBody {
 }
 
 impl LargeBody {
-    fn new(pool: &Arc<BlockingPool>, message: Message, stall_timeout: Duration) -> LargeBody {
+    fn new(
+        pool: &Arc<BlockingPool>,
+        context: &RequestContext,
+        message: Message,
+        stall_timeout: Duration,
+    ) -> LargeBody {
         let left_bytes = message.left_bytes();
-        let chunks = response_stream::send(message, pool, stall_timeout);
+        let chunks = response_stream::send(message, pool, context, stall_timeout);
         LargeBody { chunks, next: Next::Prefix, left_bytes }
     }
 
@@ -179,12 +184,14 @@ mod tests {
 
     use http_body::Body as _;
     use prost::Message as _;
+    use tenure_service::admission::memory_budget::{Client, MemoryBudget};
     use tenure_store::{Command, PutRequest, RangeRequest, Selection, Store};
 
     use super::*;
     use crate::convert::Responder;
 
     const RESPONDER: Responder = Responder { cluster_id: 1, member_id: 2, raft_term: 3 };
+    const SOON: Duration = Duration::from_millis(50);
 
     /// Returns the result of a range read: 1,000 key-value pairs, about one megabyte in total.
     fn selection() -> Selection {
@@ -199,10 +206,14 @@ mod tests {
         store.snapshot().select(&all).expect("the latest revision")
     }
 
-    fn body(pool: &Arc<BlockingPool>, stall_timeout: Duration) -> LargeBody {
+    fn body(
+        pool: &Arc<BlockingPool>,
+        context: &RequestContext,
+        stall_timeout: Duration,
+    ) -> LargeBody {
         let chunks = Chunks::range(RESPONDER, selection()).expect("it is short enough");
         let read = Box::new(|_: &_| unreachable!("all values are in memory"));
-        LargeBody::new(pool, Message::new(chunks, read, None), stall_timeout)
+        LargeBody::new(pool, context, Message::new(chunks, read, None), stall_timeout)
     }
 
     async fn frame(body: &mut LargeBody) -> Option<Result<Frame<Bytes>, Status>> {
@@ -212,7 +223,7 @@ mod tests {
     #[tokio::test]
     async fn frames_form_one_grpc_message_followed_by_trailers() {
         let pool = BlockingPool::start().expect("threads");
-        let mut body = body(&pool, MAX_STALL);
+        let mut body = body(&pool, &RequestContext::default(), MAX_STALL);
         let mut data = Vec::new();
         let mut frames = 0;
         let mut trailers = None;
@@ -236,5 +247,48 @@ mod tests {
             Some(&b"0"[..])
         );
         assert!(body.is_end_stream());
+    }
+
+    fn client() -> Arc<Client> {
+        Arc::new(MemoryBudget::new(0)).client(None)
+    }
+
+    async fn until_released(client: &Client) {
+        while client.reserved() > 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn unread_response_times_out_and_releases_its_memory() {
+        let pool = BlockingPool::start().expect("threads");
+        let client = client();
+        let mut body = body(&pool, &RequestContext::new(client.clone()), SOON);
+        assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));
+        assert!(frame(&mut body).await.is_some_and(|chunk| chunk.is_ok()));
+        assert!(client.reserved() >= CHUNK_BYTES);
+        until_released(&client).await;
+        assert!(frame(&mut body).await.is_some_and(|made_before| made_before.is_ok()));
+        let late =
+            frame(&mut body).await.expect("an end").map(drop).map_err(|status| status.code());
+        assert_eq!(late, Err(tonic::Code::DeadlineExceeded));
+        assert!(frame(&mut body).await.is_none());
+    }
+
+    #[tokio::test]
+    async fn unread_responses_block_no_other_and_release_their_memory_when_cancelled() {
+        let pool = BlockingPool::start().expect("threads");
+        let client = client();
+        let context = RequestContext::new(client.clone());
+        let mut unread = Vec::new();
+        for _ in 0..100 {
+            let mut body = body(&pool, &context, MAX_STALL);
+            assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));
+            assert!(frame(&mut body).await.is_some_and(|chunk| chunk.is_ok()));
+            unread.push(body);
+        }
+        assert!(client.reserved() >= 100 * CHUNK_BYTES);
+        drop(unread);
+        until_released(&client).await;
     }
 }

@@ -28,8 +28,7 @@ const INCLUDED_BYTES: usize = 1 << 10;
 /// The future that produces the response to a request.
 pub(crate) type Call = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-/// A future that produces a response. While it is polled, the requesting client is set as the
-/// current client, so that memory reservations are charged to that client's budget.
+/// A future that produces a response. It is polled in the turn of the requesting client.
 ///
 /// A response with an [`h2::Reason`] as an extension is not sent, and resets the stream instead.
 pub(crate) struct PendingResponse {
@@ -52,11 +51,7 @@ impl Future for PendingResponse {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let PendingResponse { call, reserved, turn } = &mut *self;
         let mut poll = |cx: &mut Context<'_>| {
-            let response = match &*reserved {
-                Some(reserved) => reserved.serve(|| call.as_mut().poll(cx)),
-                None => call.as_mut().poll(cx),
-            };
-            let Ok(response) = ready!(response);
+            let Ok(response) = ready!(call.as_mut().poll(cx));
             if let Some(&reason) = response.extensions().get::<h2::Reason>() {
                 return Poll::Ready(Err(reason.into()));
             }
@@ -114,12 +109,7 @@ impl ResponseBody {
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
-        let ResponseBody { body, reserved, .. } = self;
-        let frame = match reserved {
-            Some(reserved) => reserved.serve(|| Pin::new(body).poll_frame(cx)),
-            None => Pin::new(body).poll_frame(cx),
-        };
-        let frame = match ready!(frame) {
+        let frame = match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
             Some(Ok(frame)) => frame,
             end => return Poll::Ready(end),
         };

@@ -10,7 +10,7 @@ use rustix::process::{Resource, getrlimit};
 use serde_json::{Map, Value, json};
 use tenure_raft::NodeId;
 use tenure_replica::{Lag, ReplicaStatus};
-use tenure_service::activity::{Class, Origin};
+use tenure_service::activity::{Class, Origin, SharedRecording};
 use tokio::time::Instant;
 use tracing::Level;
 
@@ -90,8 +90,10 @@ async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -
     let (head, body) = request.into_parts();
     let origin = head.extensions.get::<Origin>().expect("the router adds it").clone();
     let class = Class::Admin("served an administrative call");
-    let mut recording =
-        handle.service.recorder().begin(origin, "SetLogLevel", class, Instant::now());
+    let mut service = handle.service;
+    let recording = service.recorder().begin(origin, "SetLogLevel", class, Instant::now());
+    let shared = SharedRecording::new(recording);
+    service.context_mut().recording = Some(shared.clone());
     let body = tokio::time::timeout(
         tenure_service::admission::stall_timeout::MAX_STALL,
         to_bytes(body, MAX_BODY_BYTES),
@@ -99,7 +101,9 @@ async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -
     .await;
     // This path is not in the table of methods, so it requires `root`.
     let credentials = Credentials::new(&head.headers, None);
-    if let Err(status) = recording.scope(identify(&handle.service, LOG_LEVEL, &credentials)).await {
+    let identified = identify(&mut service, LOG_LEVEL, &credentials).await;
+    let mut recording = shared.lock();
+    if let Err(status) = identified {
         set_error(&mut recording, &status);
         return gateway::failed(&status).into_response();
     }
@@ -111,7 +115,7 @@ async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -
     tracing::warn!(to = %level, "changed log level");
     recording.detail = format!("level {level}");
     recording.succeed();
-    drop(recording);
+    recording.finish(Instant::now());
     on_log_level(level);
     StatusCode::NO_CONTENT.into_response()
 }

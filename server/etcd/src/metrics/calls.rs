@@ -15,7 +15,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use prost_reflect::MethodDescriptor;
-use tenure_service::activity::{Class, Origin, Recorder, Recording, Verdict, note};
+use tenure_service::activity::{Class, Origin, Recorder, SharedRecording, Verdict};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
@@ -128,7 +128,7 @@ impl CallMetrics {
         method.started.inc();
         let mut recording = recorder.begin(origin, method.path, method.class, Instant::now());
         recording.may_last = method.may_last;
-        Some(Call { method, recording })
+        Some(Call { method, recording: SharedRecording::new(recording) })
     }
 }
 
@@ -136,7 +136,7 @@ impl CallMetrics {
 /// counts as cancelled by its client.
 pub(crate) struct Call {
     method: Arc<Method>,
-    pub(crate) recording: Recording,
+    pub(crate) recording: SharedRecording,
 }
 
 impl Call {
@@ -145,9 +145,9 @@ impl Call {
     fn look_for_status(&mut self, headers: &HeaderMap) {
         let Some(code) = headers.get(Status::GRPC_STATUS) else { return };
         if code == "0" {
-            self.recording.succeed();
+            self.recording.lock().succeed();
         } else if let Some(status) = Status::from_header_map(headers) {
-            set_error(&mut self.recording, &status);
+            set_error(&mut self.recording.lock(), &status);
         }
     }
 
@@ -162,15 +162,18 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let Call { method, recording } = self;
+        let method = &self.method;
+        let mut recording = self.recording.lock();
+        let ended = Instant::now();
         if recording.verdict == Verdict::Succeeded {
             method.succeeded.inc();
         } else {
             method.handled.get_or_create(&with_code(&method.labels, recording.result)).inc();
         }
         if let Some(seconds) = &method.seconds {
-            seconds.observe(recording.began.elapsed().as_secs_f64());
+            seconds.observe((ended - recording.began).as_secs_f64());
         }
+        recording.finish(ended);
     }
 }
 
@@ -183,29 +186,33 @@ pub(crate) struct Metered<B> {
 
 enum Side {
     /// A request body, with the metrics of its method; `None` if the method does not exist.
-    Request(Option<Arc<Method>>),
+    /// The record is `None` for a stream, whose messages have their own.
+    Request(Option<Arc<Method>>, Option<SharedRecording>),
     Response(Call),
 }
 
 impl<B> Metered<B> {
-    pub(crate) fn request(body: B, call: Option<&Call>) -> Metered<B> {
-        let side = Side::Request(call.map(|call| call.method.clone()));
+    pub(crate) fn request(body: B, call: Option<&Call>, is_stream: bool) -> Metered<B> {
+        let recording = call.filter(|_| !is_stream).map(|call| call.recording.clone());
+        let side = Side::Request(call.map(|call| call.method.clone()), recording);
         Metered { body, side, messages: Messages::default() }
     }
 
     fn count(&mut self, frame: &Result<Frame<Bytes>, Status>) {
         let bytes = frame.as_ref().ok().and_then(Frame::data_ref).map_or(0, Bytes::len) as u64;
         let traffic = match &mut self.side {
-            Side::Request(None) => return,
-            Side::Request(Some(method)) => {
-                note(|record| record.request_bytes += bytes);
+            Side::Request(None, _) => return,
+            Side::Request(Some(method), recording) => {
+                if let Some(recording) = recording {
+                    recording.lock().request_bytes += bytes;
+                }
                 &method.received
             }
             Side::Response(call) => {
                 match frame.as_ref().map(Frame::trailers_ref) {
                     Ok(Some(trailers)) => call.look_for_status(trailers),
-                    Ok(None) => call.recording.on_sent(bytes),
-                    Err(status) => set_error(&mut call.recording, status),
+                    Ok(None) => call.recording.lock().on_sent(bytes),
+                    Err(status) => set_error(&mut call.recording.lock(), status),
                 }
                 &call.method.sent
             }

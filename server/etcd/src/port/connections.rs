@@ -58,7 +58,7 @@ pub fn serve(
     options: &Options,
     listeners: Vec<(Scope, Listener)>,
 ) -> JoinSet<()> {
-    let handle = Handle { metrics: Metrics::new(&service, options), service };
+    let handle = Handle { metrics: Metrics::new(&service, options), service, common_name: None };
     let health = HealthReporter::new();
     let services = Arc::new(Services::new(&handle, options, health.clone()));
     let http = http(options);

@@ -9,7 +9,7 @@
 //! server's types are `Send`, which doubles the time to compile this crate.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use prost::Message;
@@ -23,7 +23,7 @@ use tonic::server::{Grpc, ServerStreamingService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::auth::{Credentials, identify};
+use crate::auth::identify;
 use crate::grpc::compat::ENCODING;
 use crate::handle::Handle;
 use crate::methods::{KEEP_ALIVE, with_table};
@@ -35,18 +35,14 @@ use crate::services::kv::KvService;
 use crate::services::lease::LeaseService;
 use crate::services::lock::LockService;
 use crate::services::maintenance::MaintenanceService;
+use crate::services::shared_ranges::SharedRanges;
 
-/// The implementations of all gRPC services except Watch and Health.
+/// The settings and caches of all gRPC services except Watch and Health.
 pub(crate) struct Handlers {
-    pub(crate) handle: Handle,
-    pub(crate) kv: KvService,
-    pub(crate) lease: LeaseService,
-    pub(crate) cluster: ClusterService,
-    pub(crate) maintenance: MaintenanceService,
-    pub(crate) auth: AuthService,
-    pub(crate) lock: LockService,
-    pub(crate) election: ElectionService,
-    pub(crate) admin: AdminService,
+    pub(crate) ranges: SharedRanges,
+    /// See [`MaintenanceService`] for these two.
+    pub(crate) transfer_timeout: Duration,
+    pub(crate) quota_bytes: i64,
     /// Maximum size of a request message, in bytes.
     pub(crate) max_message_bytes: usize,
 }
@@ -61,11 +57,15 @@ impl Handlers {
 
     /// Serves a call. An unknown method gets `Unimplemented` without a message, as from a generated
     /// server.
-    pub(crate) async fn call(&self, request: http::Request<Body>) -> http::Response<Body> {
+    pub(crate) async fn call(
+        &self,
+        handle: Handle,
+        request: http::Request<Body>,
+    ) -> http::Response<Body> {
         if request.uri().path() == KEEP_ALIVE {
             return self
                 .grpc(ProstCodec::default())
-                .streaming(KeepAlive(&self.lease), request)
+                .streaming(KeepAlive(&self.lease(handle)), request)
                 .await;
         }
         match find(request.uri().path()) {
@@ -73,7 +73,10 @@ impl Handlers {
             // both.
             Some((path, method)) => {
                 self.grpc(ErasedCodec)
-                    .server_streaming(Bound { handlers: self, path, method }, request)
+                    .server_streaming(
+                        Bound { handlers: self, handle: Some(handle), path, method },
+                        request,
+                    )
                     .await
             }
             None => Status::unimplemented("").into_http(),
@@ -86,13 +89,50 @@ impl Handlers {
     }
 }
 
+/// The services for the request of a handle, by their names in the table of methods.
+#[expect(clippy::unused_self, reason = "the table calls all in the same way")]
+impl Handlers {
+    pub(crate) fn kv(&self, handle: Handle) -> KvService {
+        KvService { handle, ranges: self.ranges.clone() }
+    }
+
+    fn lease(&self, handle: Handle) -> LeaseService {
+        LeaseService { handle }
+    }
+
+    fn cluster(&self, handle: Handle) -> ClusterService {
+        ClusterService { handle }
+    }
+
+    fn maintenance(&self, handle: Handle) -> MaintenanceService {
+        let Handlers { transfer_timeout, quota_bytes, .. } = *self;
+        MaintenanceService { handle, transfer_timeout, quota_bytes }
+    }
+
+    fn auth(&self, handle: Handle) -> AuthService {
+        AuthService { handle }
+    }
+
+    fn lock(&self, handle: Handle) -> LockService {
+        LockService { handle }
+    }
+
+    fn election(&self, handle: Handle) -> ElectionService {
+        ElectionService { handle }
+    }
+
+    fn admin(&self, handle: Handle) -> AdminService {
+        AdminService { handle }
+    }
+}
+
 /// The future that a handler returns.
 type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'a>>;
 /// The type-erased stream of a call's response messages.
 type Messages = Pin<Box<dyn Stream<Item = Result<Box<dyn Encode>, Status>> + Send>>;
 /// The entry point of a method with a single request message: it decodes the message, and calls the
 /// handler.
-type Method = for<'a> fn(&'a Handlers, Request<Bytes>) -> Reply<'a, Messages>;
+type Method = for<'a> fn(&'a Handlers, Handle, Request<Bytes>) -> Reply<'a, Messages>;
 
 /// Defines the function `find`, which maps a gRPC path to the function that serves it. The input is
 /// the table of methods from `with_table!`; rows without a handler are skipped.
@@ -103,8 +143,9 @@ macro_rules! handlers {
     )+) => {
         fn find(path: &str) -> Option<(&'static str, Method)> {
             match path {
-                $($($path => Some(($path, |all, request| {
-                    adapt(request, |it| Box::pin(all.$service.$handler(it)), $shape)
+                $($($path => Some(($path, |all, handle, request| {
+                    let service = all.$service(handle);
+                    adapt(request, |it| Box::pin(async move { service.$handler(it).await }), $shape)
                 })),)?)+
                 _ => None,
             }
@@ -141,6 +182,8 @@ fn stream<M: Message + 'static>(
 /// An adapter that exposes one gRPC method of `Handlers` as a tonic service.
 struct Bound<'a> {
     handlers: &'a Handlers,
+    /// `None` once the method has been called.
+    handle: Option<Handle>,
     path: &'static str,
     method: Method,
 }
@@ -152,16 +195,13 @@ impl<'a> ServerStreamingService<Bytes> for Bound<'a> {
 
     /// Identifies the caller again, and calls the method. The message may have arrived long after
     /// the headers, and the caller may have lost its permissions since.
-    fn call(&mut self, mut request: Request<Bytes>) -> Self::Future {
-        let Bound { handlers, path, method } = *self;
+    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
+        let Bound { handlers, path, method, .. } = *self;
+        let mut handle = self.handle.take().expect("tonic calls a method once");
         Box::pin(async move {
-            match identify(&handlers.handle.service, path, &Credentials::from_request(&request))
-                .await?
-            {
-                Some(caller) => request.extensions_mut().insert(Arc::new(caller)),
-                None => request.extensions_mut().remove(),
-            };
-            method(handlers, request).await
+            let credentials = handle.credentials(request.metadata().as_ref());
+            identify(&mut handle.service, path, &credentials).await?;
+            method(handlers, handle, request).await
         })
     }
 }

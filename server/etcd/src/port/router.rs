@@ -5,7 +5,6 @@
 //! small read.
 
 use std::convert::Infallible;
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,20 +13,20 @@ use axum::http::{Request, Response};
 use hyper::body::Incoming;
 use tenure_net::ConnectionSlot;
 use tenure_net::tls::Stream;
-use tenure_service::Draining;
 use tenure_service::activity::{Origin, Protocol};
 use tenure_service::admission::memory_budget::{Client, Reservation};
-use tenure_store::Caller;
+use tenure_service::{Draining, RequestContext};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
+use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
-use crate::auth::{CommonName, Credentials, identify, is_anybody, note_user};
+use crate::auth::{identify, is_anybody};
 use crate::convert::to_status;
 use crate::grpc::cancellation::{Cancellation, refuse};
 use crate::grpc::chunked_body;
@@ -48,24 +47,16 @@ use crate::metrics::{Metered, MeteredCall};
 use crate::options::Options;
 use crate::port::draining::Refusal;
 use crate::port::handlers::Handlers;
-use crate::services::admin::AdminService;
-use crate::services::auth::AuthService;
-use crate::services::cluster::ClusterService;
-use crate::services::election::ElectionService;
 use crate::services::kv::KvService;
-use crate::services::lease::LeaseService;
-use crate::services::lock::LockService;
-use crate::services::maintenance::MaintenanceService;
+use crate::services::shared_ranges::SharedRanges;
 use crate::services::watch::WatchServer;
 
 type CallRequest = Request<Metered<Counted<Input>>>;
 
 /// The gRPC services and HTTP endpoints, which all connections share.
-#[derive(Clone)]
 pub(crate) struct Services {
     handle: Handle,
     handlers: Arc<Handlers>,
-    watch: WatchServer,
     health: HealthServer<HealthService>,
     endpoints: Router,
     max_message_bytes: usize,
@@ -83,18 +74,20 @@ impl Services {
         let transfer_timeout = Duration::from_millis(options.election_timeout_ms * 2);
         let quota_bytes =
             options.quota_bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
-        let maintenance =
-            MaintenanceService { handle: handle.clone(), transfer_timeout, quota_bytes };
+        let ranges = SharedRanges::default();
+        let handlers =
+            Handlers { ranges, transfer_timeout, quota_bytes, max_message_bytes: max_bytes };
         let health = HealthServer::new(HealthService::from_health_reporter(reporter));
         let encoding = compat::ENCODING;
         // A probe wants to hear of a draining member at once.
+        let mut of_probes = handle.clone();
+        of_probes.service.context_mut().patience = Some(Duration::MAX);
         let endpoints = endpoints::router(handle.clone())
-            .merge(health::router(handle.steered(None)))
+            .merge(health::router(of_probes))
             .merge(debugging::router(handle.clone(), options.on_log_level.clone()));
         Services {
             handle: handle.clone(),
-            handlers: Arc::new(handlers(handle, maintenance, max_bytes)),
-            watch: WatchServer::new(handle.clone(), max_bytes),
+            handlers: Arc::new(handlers),
             health: health.accept_compressed(encoding).send_compressed(encoding),
             endpoints: endpoints.fallback(async || endpoints::no_page()).with_state(()),
             max_message_bytes: max_bytes,
@@ -104,25 +97,18 @@ impl Services {
         }
     }
 
-    /// Returns services for one call, whose requests are refused if the member drains.
-    fn steered(&self, patience: Option<Duration>) -> Arc<Services> {
-        let handle = self.handle.steered(patience);
-        let maintenance =
-            MaintenanceService { handle: handle.clone(), ..self.handlers.maintenance.clone() };
-        let handlers = Arc::new(handlers(&handle, maintenance, self.max_message_bytes));
-        Arc::new(Services { handle, handlers, ..self.clone() })
-    }
-
     /// Responds to a request to the JSON gateway. As in etcd, the gateway does not authenticate a
     /// client by its certificate.
     async fn serve_json(
         self: &Arc<Self>,
         reserved: Arc<Reservation>,
+        patience: Option<Duration>,
         request: Request<Body>,
     ) -> Response<Body> {
         let call = async |request: Request<Input>| match self.find(request.uri().path()) {
             Some(service) => {
-                let Ok(response) = self.respond(service, reserved.clone(), None, request).await;
+                let Ok(response) =
+                    self.respond(service, reserved.clone(), None, patience, request).await;
                 response
             }
             None => compat::unknown_service(request.uri().path()).into_http(),
@@ -142,46 +128,42 @@ impl Services {
         service: Service,
         reserved: Arc<Reservation>,
         common_name: Option<Arc<str>>,
+        patience: Option<Duration>,
         request: Request<Input>,
     ) -> Call {
-        let mut counted = self.begin_record(reserved.client(), &request);
+        let counted = self.begin_record(reserved.client(), &request);
+        let mut context = RequestContext::new(reserved.client().clone());
+        context.patience = patience;
+        context.recording = counted.as_ref().map(|call| call.recording.clone());
+        let mut handle = self.handle.for_request(context, common_name);
         let cancellation = Cancellation::new(
             request.headers(),
             request.uri().path(),
             self.handle.service.fitness(),
         );
-        let is_stream = matches!(service, Service::Watch(_)) || request.uri().path() == KEEP_ALIVE;
-        let of_certificate = common_name.is_some().then(|| reserved.clone());
-        let mut request = request.map(|body| {
+        let is_stream = matches!(service, Service::Watch) || request.uri().path() == KEEP_ALIVE;
+        let request = request.map(|body| {
             let body = Counted::new(body, reserved, self.max_message_bytes);
-            Metered::request(if is_stream { body.streaming() } else { body }, counted.as_ref())
+            Metered::request(
+                if is_stream { body.streaming() } else { body },
+                counted.as_ref(),
+                is_stream,
+            )
         });
-        if let Some(name) = &common_name {
-            request.extensions_mut().insert(CommonName(name.clone()));
-        }
-        let mut call: Call = if let Err(status) = &cancellation {
+        let call: Call = if let Err(status) = &cancellation {
             Box::pin(refuse(request, status.clone()))
-        } else if is_anybody(&self.handle.service, request.headers()) {
-            if let Some(reserved) = of_certificate
-                && let Some(user) =
-                    Credentials::new(request.headers(), common_name).certificate_user()
-            {
-                if let Some(counted) = &mut counted {
-                    counted.recording.enter(|| reserved.serve(|| note_user(Some(&user))));
-                }
-                request.extensions_mut().insert(Arc::new(user));
+        } else if is_anybody(&handle.service, request.headers()) {
+            if handle.common_name.is_some() {
+                let user = handle.credentials(request.headers()).certificate_user();
+                handle.service.context_mut().set_caller(user);
             }
-            self.call(service, request)
+            self.call(service, handle, request)
         } else {
-            Box::pin(self.clone().call_as_user(service, common_name, request))
+            Box::pin(self.clone().call_as_user(service, handle, request))
         };
         Box::pin(async move {
             let reply = async {
-                let recorded = poll_fn(|context| match &mut counted {
-                    Some(counted) => counted.recording.enter(|| call.as_mut().poll(context)),
-                    None => call.as_mut().poll(context),
-                });
-                let Ok(response) = recorded.await;
+                let Ok(response) = call.await;
                 chunked_body::unfold(response)
             };
             let response = match cancellation {
@@ -201,10 +183,11 @@ impl Services {
             if let Input::Grpc(_) = request.body() { Protocol::Grpc } else { Protocol::Http };
         let origin = Origin::new(client.address(), protocol);
         let recorder = self.handle.service.recorder();
-        let mut call = self.handle.metrics.calls.begin(request.uri().path(), recorder, origin)?;
+        let call = self.handle.metrics.calls.begin(request.uri().path(), recorder, origin)?;
         if recorder.options().tracer.is_some() {
             let header = request.headers().get("traceparent");
-            call.recording.trace_parent = header.and_then(|it| it.to_str().ok()).map(Into::into);
+            call.recording.lock().trace_parent =
+                header.and_then(|it| it.to_str().ok()).map(Into::into);
         }
         Some(call)
     }
@@ -212,46 +195,54 @@ impl Services {
     async fn call_as_user(
         self: Arc<Self>,
         service: Service,
-        common_name: Option<Arc<str>>,
-        mut request: CallRequest,
+        mut handle: Handle,
+        request: CallRequest,
     ) -> Result<Response<Body>, Infallible> {
-        let credentials = Credentials::new(request.headers(), common_name);
-        match identify(&self.handle.service, request.uri().path(), &credentials).await {
-            Ok(Some(caller)) => drop(request.extensions_mut().insert(Arc::new(caller))),
-            Ok(None) => {}
-            Err(status) => return Box::pin(refuse(request, status)).await,
+        let credentials = handle.credentials(request.headers());
+        if let Err(status) = identify(&mut handle.service, request.uri().path(), &credentials).await
+        {
+            return Box::pin(refuse(request, status)).await;
         }
-        self.call(service, request).await
+        self.call(service, handle, request).await
     }
 
     /// Passes a request to its handler. Uncompressed Range, Put and Txn calls take the unary fast
     /// path; all other calls go through tonic.
-    fn call(&self, service: Service, request: CallRequest) -> Call {
-        let handlers = self.handlers.clone();
+    fn call(&self, service: Service, handle: Handle, request: CallRequest) -> Call {
         let max_bytes = self.max_message_bytes;
-        let identified_at = request.extensions().get::<Arc<Caller>>().map(|_| Instant::now());
+        let identified_at = handle.service.caller().map(|_| Instant::now());
         let uncompressed_kv_method = if compat::is_plain(request.headers()) {
             request.uri().path().strip_prefix("/etcdserverpb.KV/")
         } else {
             None
         };
         match uncompressed_kv_method {
-            Some("Range") => unary::call(request, max_bytes, move |mut it| async move {
-                still_identified(&handlers.handle, &mut it, identified_at).await?;
-                Box::pin(handlers.kv.range(it)).await
-            }),
-            Some("Put") => unary::call(request, max_bytes, move |mut it| async move {
-                still_identified(&handlers.handle, &mut it, identified_at).await?;
-                Box::pin(handlers.kv.put(it)).await
-            }),
-            Some("Txn") => unary::call(request, max_bytes, move |mut it| async move {
-                still_identified(&handlers.handle, &mut it, identified_at).await?;
-                Box::pin(handlers.kv.txn(it)).await
-            }),
+            Some("Range") => {
+                let mut kv = self.handlers.kv(handle);
+                unary::call(request, max_bytes, move |request| async move {
+                    still_identified(&mut kv, request.metadata(), identified_at).await?;
+                    Box::pin(kv.range(request)).await
+                })
+            }
+            Some("Put") => {
+                let mut kv = self.handlers.kv(handle);
+                unary::call(request, max_bytes, move |request| async move {
+                    still_identified(&mut kv, request.metadata(), identified_at).await?;
+                    Box::pin(kv.put(request)).await
+                })
+            }
+            Some("Txn") => {
+                let mut kv = self.handlers.kv(handle);
+                unary::call(request, max_bytes, move |request| async move {
+                    still_identified(&mut kv, request.metadata(), identified_at).await?;
+                    Box::pin(kv.txn(request)).await
+                })
+            }
             Some(_) | None => {
+                let handlers = self.handlers.clone();
                 let call = async move |request: CallRequest| match service {
-                    Service::Handlers => handlers.call(request.map(Body::new)).await,
-                    Service::Watch(watch) => watch.call(request).await,
+                    Service::Handlers => handlers.call(handle, request.map(Body::new)).await,
+                    Service::Watch => WatchServer::new(handle, max_bytes).call(request).await,
                     Service::Health(mut health) => {
                         let Ok(response) = health.call(request).await;
                         response
@@ -267,52 +258,26 @@ impl Services {
         let (service, _) = compat::service_and_method(path)?;
         match service {
             name if Handlers::has_service(name) => Some(Service::Handlers),
-            WATCH => Some(Service::Watch(self.watch.clone())),
+            WATCH => Some(Service::Watch),
             HealthServer::<HealthService>::NAME => Some(Service::Health(self.health.clone())),
             _ => None,
         }
     }
 }
 
-fn handlers(
-    handle: &Handle,
-    maintenance: MaintenanceService,
-    max_message_bytes: usize,
-) -> Handlers {
-    Handlers {
-        handle: handle.clone(),
-        kv: KvService::new(handle.clone()),
-        lease: LeaseService { handle: handle.clone() },
-        cluster: ClusterService { handle: handle.clone() },
-        maintenance,
-        auth: AuthService { handle: handle.clone() },
-        lock: LockService { handle: handle.clone() },
-        election: ElectionService { handle: handle.clone() },
-        admin: AdminService { handle: handle.clone() },
-        max_message_bytes,
-    }
-}
-
 /// Authenticates the caller again if the request's message has arrived long after its headers. The
 /// client controls that delay, and its token may have become invalid in the meantime.
-async fn still_identified<T>(
-    handle: &Handle,
-    request: &mut tonic::Request<T>,
+async fn still_identified(
+    kv: &mut KvService,
+    metadata: &MetadataMap,
     identified_at: Option<Instant>,
 ) -> Result<(), Status> {
     const PROMPTLY: Duration = Duration::from_millis(10);
     if identified_at.is_some_and(|at| at.elapsed() > PROMPTLY) {
         // All KV methods have the same access rule, so any of their paths will do. The future is
         // boxed to keep that of the usual request small.
-        let credentials = Credentials::from_request(request);
-        match Box::pin(async move {
-            identify(&handle.service, "/etcdserverpb.KV/Range", &credentials).await
-        })
-        .await?
-        {
-            Some(caller) => request.extensions_mut().insert(Arc::new(caller)),
-            None => request.extensions_mut().remove(),
-        };
+        let credentials = kv.handle.credentials(metadata.as_ref());
+        Box::pin(identify(&mut kv.handle.service, "/etcdserverpb.KV/Range", &credentials)).await?;
     }
     Ok(())
 }
@@ -321,7 +286,7 @@ async fn still_identified<T>(
 enum Service {
     /// Any of the services in [`Handlers`].
     Handlers,
-    Watch(WatchServer),
+    Watch,
     Health(HealthServer<HealthService>),
 }
 
@@ -403,7 +368,7 @@ impl ConnectionServices {
         let services = self.services.clone();
         let of_call = reserved.clone();
         let post: Post = Box::new(|request| {
-            Box::pin(async move { services.serve_json(of_call, request).await })
+            Box::pin(async move { services.serve_json(of_call, None, request).await })
         });
         self.upgrade.accept(request, reserved, self.services.max_message_bytes, post)
     }
@@ -413,14 +378,15 @@ impl ConnectionServices {
     fn serve_http(&self, reserved: Arc<Reservation>, mut request: Request<Incoming>) -> Call {
         let fitness = self.services.handle.service.fitness();
         let is_steered = fitness.draining() == Draining::All && fitness.may_drain_soon();
-        let services = if is_steered { self.services.steered(None) } else { self.services.clone() };
+        let patience = is_steered.then_some(Duration::MAX);
+        let services = self.services.clone();
         if services.enable_grpc_gateway && gateway::is_for(request.uri().path()) {
             if websocket::is_requested(&request) {
                 let response = self.open_websocket(reserved, request);
                 return Box::pin(async { Ok(response) });
             }
             return Box::pin(async move {
-                Ok(services.serve_json(reserved, request.map(Body::new)).await)
+                Ok(services.serve_json(reserved, patience, request.map(Body::new)).await)
             });
         }
         if !endpoints::is_listed(request.uri().path()) {
@@ -454,15 +420,9 @@ impl ConnectionServices {
             let refusal = Refusal::for_call(member.fitness(), path, request.headers());
             let request = request.map(Input::Grpc);
             let common_name = self.common_name.clone();
-            let Some(refusal) = refusal else {
-                return self.services.respond(service, reserved, common_name, request);
-            };
-            let call = self.services.steered(refusal.patience()).respond(
-                service,
-                reserved,
-                common_name,
-                request,
-            );
+            let patience = refusal.as_ref().map(|it| it.patience().unwrap_or(Duration::MAX));
+            let call = self.services.respond(service, reserved, common_name, patience, request);
+            let Some(refusal) = refusal else { return call };
             return refusal.wrap(call, member.clone(), self.go_away.clone());
         }
         // Probes address a member by any name, so the host whitelist does not apply to them.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tenure_api::pb::tenurepb as pb;
 use tenure_api::pb::tenurepb::quota::Kind;
 use tenure_kv::{Owner, ReadPoint};
-use tenure_service::activity::{Address, Load, LoadRow, Origin, note};
+use tenure_service::activity::{Address, Load, LoadRow, Origin};
 use tenure_service::{Error, Executed, HeldKey, Service, SpaceReport};
 use tenure_store::znodes::{Limit, Migration};
 use tenure_store::{
@@ -29,9 +29,9 @@ pub(crate) struct AdminService {
 
 /// The methods of the gRPC service `Admin`.
 impl AdminService {
-    fn service_for<T>(&self, request: &Request<T>) -> Result<Service, Status> {
+    fn service_for<T>(&self, request: &Request<T>) -> Result<&Service, Status> {
         self.handle.admit(request)?;
-        Ok(self.handle.for_request(request).service)
+        Ok(&self.handle.service)
     }
 
     pub(crate) async fn load(
@@ -110,7 +110,7 @@ impl AdminService {
     ) -> Result<Response<Chunks<pb::ExportZnodesResponse>>, Status> {
         let service = self.service_for(&request)?;
         let pb::ExportZnodesRequest { hand_back, expire_sessions } = request.into_inner();
-        let permit = service.pool().backup_permit().await;
+        let permit = service.pool().backup_permit(service.client_id()).await;
         let mut tree = service.all_znodes().await.map_err(to_status)?;
         if tree.migration() != Migration::HandedBack {
             if !tree.is_populated() {
@@ -123,12 +123,14 @@ impl AdminService {
                 ));
             }
             if hand_back {
-                note(|record| record.detail = "handed back to ZooKeeper".into());
+                self.handle
+                    .service
+                    .note(|record| record.detail = "handed back to ZooKeeper".into());
                 tree = service.hand_znodes_back().await.map_err(to_status)?;
             }
         }
         let write = move |send: Sink<'_, _>| zookeeper_snapshot::write(&tree, send);
-        Ok(Response::new(chunks::stream(permit, write).map_err(to_status)?))
+        Ok(Response::new(chunks::stream(permit, service.context(), write).map_err(to_status)?))
     }
 
     pub(crate) async fn set_quota(
@@ -139,7 +141,7 @@ impl AdminService {
         let command = quota_command(request.into_inner().quota.unwrap_or_default())?;
         let Executed { revision, .. } = match service.execute(command.clone(), 0).await {
             Ok(executed) => executed,
-            Err(error) => return Err(quota_status(&service, &command, error).await),
+            Err(error) => return Err(quota_status(service, &command, error).await),
         };
         Ok(Response::new(pb::SetQuotaResponse { header: Some(self.handle.header(revision)) }))
     }
@@ -148,14 +150,13 @@ impl AdminService {
         &self,
         request: Request<pb::ListQuotasRequest>,
     ) -> Result<Response<pb::ListQuotasResponse>, Status> {
-        let service = self.service_for(&request)?;
-        let handle = self.handle.for_request(&request);
-        let responder = handle.responder_now();
+        let service = self.service_for(&request)?.clone();
+        let responder = self.handle.responder_now();
         let list = move |ReadPoint { state, .. }| pb::ListQuotasResponse {
             header: Some(responder.header(state.revision())),
             quotas: visible_quotas(&service, &state),
         };
-        lists::respond(&handle, Access::AnyUser, |_| true, list).await
+        lists::respond(&self.handle, Access::AnyUser, |_| true, list).await
     }
 }
 

@@ -30,18 +30,12 @@ impl AuthService {
         command: UserCommand,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         self.handle.admit(request)?;
-        Ok(Some(
-            self.handle
-                .for_request(request)
-                .execute(command, request.get_ref().encoded_len())
-                .await?
-                .header(),
-        ))
+        Ok(Some(self.handle.execute(command, request.get_ref().encoded_len()).await?.header()))
     }
 
     /// Checks a change that could make the caller root, now or once authentication is enabled.
-    async fn permit_promotion<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        self.handle.for_request(request).service.permit_promotion().await.map_err(to_status)
+    async fn permit_promotion(&self) -> Result<(), Status> {
+        self.handle.service.permit_promotion().await.map_err(to_status)
     }
 
     /// Makes a linearizable read. Returns the state, and the header for a response from that state.
@@ -63,9 +57,8 @@ impl AuthService {
         request: Request<pb::AuthEnableRequest>,
     ) -> Result<Response<pb::AuthEnableResponse>, Status> {
         self.handle.admit(&request)?;
-        self.permit_promotion(&request).await?;
-        let revision =
-            self.handle.for_request(&request).service.enable_auth().await.map_err(to_status)?;
+        self.permit_promotion().await?;
+        let revision = self.handle.service.enable_auth().await.map_err(to_status)?;
         let header = Some(self.handle.header(revision));
         Ok(Response::new(pb::AuthEnableResponse { header }))
     }
@@ -130,10 +123,8 @@ impl AuthService {
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
         let (state, header) = self.read(&request).await?;
         let name = &request.get_ref().name;
-        let handle = self.handle.for_request(&request);
-        let is_own =
-            matches!(handle.service.caller(), Some(Caller::User { name: own, .. }) if own == name);
-        handle.permit(&state, if is_own { Access::AnyUser } else { Access::Root })?;
+        let is_own = matches!(self.handle.service.caller(), Some(Caller::User { name: own, .. }) if own == name);
+        self.handle.permit(&state, if is_own { Access::AnyUser } else { Access::Root })?;
         let roles = state.users().user(name).ok_or(ApiError::UserNotFound)?.roles.clone();
         Ok(Response::new(pb::AuthUserGetResponse { header, roles }))
     }
@@ -151,7 +142,7 @@ impl AuthService {
         };
         let is_long =
             |state: &Snapshot| lists::are_long(state.users().users().map(|(name, _)| name.len()));
-        lists::respond(&self.handle.for_request(&request), Access::Root, is_long, list).await
+        lists::respond(&self.handle, Access::Root, is_long, list).await
     }
 
     pub(crate) async fn user_delete(
@@ -172,7 +163,7 @@ impl AuthService {
         self.permit_root(&request).await?;
         let has_root_role = |user: &User| user.roles.iter().any(|role| role == ROOT);
         if self.handle.service.users().borrow().user(&name).is_some_and(has_root_role) {
-            self.permit_promotion(&request).await?;
+            self.permit_promotion().await?;
         }
         let password = self.hash(password, &hashed_password).await?;
         let header = self.change(&request, UserCommand::ChangePassword { name, password }).await?;
@@ -185,7 +176,7 @@ impl AuthService {
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
         let pb::AuthUserGrantRoleRequest { user, role } = request.get_ref().clone();
         if role == ROOT {
-            self.permit_promotion(&request).await?;
+            self.permit_promotion().await?;
         }
         let header = self.change(&request, UserCommand::GrantRole { user, role }).await?;
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
@@ -215,14 +206,13 @@ impl AuthService {
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
         let (state, header) = self.read(&request).await?;
         let role = &request.get_ref().role;
-        let handle = self.handle.for_request(&request);
-        let is_own = match handle.service.caller() {
+        let is_own = match self.handle.service.caller() {
             Some(Caller::User { name, .. }) => {
                 state.users().user(name).is_some_and(|user| user.roles.contains(role))
             }
             Some(Caller::Member | Caller::Etcd { .. }) | None => false,
         };
-        handle.permit(&state, if is_own { Access::AnyUser } else { Access::Root })?;
+        self.handle.permit(&state, if is_own { Access::AnyUser } else { Access::Root })?;
         let permissions = state.users().role(role).ok_or(ApiError::RoleNotFound)?;
         let key = Bytes::new();
         let range_end = Bytes::from_static(b"\0");
@@ -245,7 +235,7 @@ impl AuthService {
         };
         let is_long =
             |state: &Snapshot| lists::are_long(state.users().roles().map(|(name, _)| name.len()));
-        lists::respond(&self.handle.for_request(&request), Access::Root, is_long, list).await
+        lists::respond(&self.handle, Access::Root, is_long, list).await
     }
 
     pub(crate) async fn role_delete(
@@ -307,6 +297,6 @@ impl AuthService {
     async fn permit_root<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.handle.admit(request)?;
         let state = self.handle.read().await?.state;
-        self.handle.for_request(request).permit(&state, Access::Root)
+        self.handle.permit(&state, Access::Root)
     }
 }

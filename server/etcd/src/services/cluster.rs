@@ -175,7 +175,7 @@ impl ClusterService {
             }
         };
         let change = MemberChange::Add { id, peer_urls: peer_urls.clone(), learner };
-        let (header, members) = make(&self.handle.for_request(&request), change, force).await?;
+        let (header, members) = make(&self.handle, change, force).await?;
         let member = pb::Member { id: id.as_u64(), peer_urls, is_learner, ..pb::Member::default() };
         Ok(Response::new(pb::MemberAddResponse {
             header: Some(header),
@@ -191,8 +191,7 @@ impl ClusterService {
         self.handle.admit(&request)?;
         let ChangeOptions { force, .. } = ChangeOptions::from_request(&request)?;
         let id = node_id(request.get_ref().id)?;
-        let (header, members) =
-            make(&self.handle.for_request(&request), MemberChange::Remove { id }, force).await?;
+        let (header, members) = make(&self.handle, MemberChange::Remove { id }, force).await?;
         Ok(Response::new(pb::MemberRemoveResponse { header: Some(header), members }))
     }
 
@@ -204,12 +203,12 @@ impl ClusterService {
         let pb::MemberUpdateRequest { id, peer_urls: texts } = request.get_ref().clone();
         if let Some(priority) = request.metadata().get(SET_PRIORITY) {
             let priority = priority.to_str().unwrap_or_default();
-            return set_priority(&self.handle.for_request(&request), node_id(id)?, priority).await;
+            return set_priority(&self.handle, node_id(id)?, priority).await;
         }
         // etcd accepts any text here, but a member with an invalid URL would be unreachable for its
         // peers.
         let change = MemberChange::Update { id: node_id(id)?, peer_urls: peer_urls(&texts)? };
-        let (header, members) = make(&self.handle.for_request(&request), change, false).await?;
+        let (header, members) = make(&self.handle, change, false).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: Some(header), members }))
     }
 
@@ -220,7 +219,7 @@ impl ClusterService {
         self.handle.admit(&request)?;
         let ChangeOptions { force, votes, replaces } = ChangeOptions::from_request(&request)?;
         let change = MemberChange::Promote { id: node_id(request.get_ref().id)?, votes, replaces };
-        let (header, members) = make(&self.handle.for_request(&request), change, force).await?;
+        let (header, members) = make(&self.handle, change, force).await?;
         Ok(Response::new(pb::MemberPromoteResponse { header: Some(header), members }))
     }
 }

@@ -5,7 +5,6 @@ use tenure_api::ApiError;
 use tenure_api::pb::v3electionpb as pb;
 use tenure_kv::{ReadPoint, lock};
 use tenure_service::HeldLock;
-use tenure_service::activity::note;
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{KeyValue, PutRequest, RequestOp, Snapshot};
 use tokio::sync::mpsc;
@@ -32,11 +31,10 @@ impl ElectionService {
         request: Request<pb::CampaignRequest>,
     ) -> Result<Response<pb::CampaignResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.for_request(&request);
         let pb::CampaignRequest { name, lease, value } = request.into_inner();
         let HeldLock { claim, revision } =
-            handle.service.lock(name.clone(), lease, value).await.map_err(lock_status)?;
-        let header = Some(handle.responder_now().header(revision));
+            self.handle.service.lock(name.clone(), lease, value).await.map_err(lock_status)?;
+        let header = Some(self.handle.responder_now().header(revision));
         let leader =
             pb::LeaderKey { name, key: claim.key, rev: claim.fencing_token, lease: claim.lease };
         Ok(Response::new(pb::CampaignResponse { header, leader: Some(leader) }))
@@ -47,12 +45,12 @@ impl ElectionService {
         request: Request<pb::ProclaimRequest>,
     ) -> Result<Response<pb::ProclaimResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.for_request(&request);
         let pb::ProclaimRequest { leader, value } = request.into_inner();
         let pb::LeaderKey { key, rev, .. } = leader.ok_or_else(no_leader_field)?;
         let put =
             PutRequest { key: key.clone(), value, ignore_lease: true, ..PutRequest::default() };
-        let proclaimed = handle
+        let proclaimed = self
+            .handle
             .service
             .execute_for_lock(lock::if_held(key, rev, RequestOp::Put(put)))
             .await
@@ -60,7 +58,9 @@ impl ElectionService {
         if !proclaimed.response.succeeded {
             return Err(Status::unknown("election: not leader"));
         }
-        Ok(Response::new(pb::ProclaimResponse { header: Some(handle.header(proclaimed.revision)) }))
+        Ok(Response::new(pb::ProclaimResponse {
+            header: Some(self.handle.header(proclaimed.revision)),
+        }))
     }
 
     pub(crate) async fn leader(
@@ -68,13 +68,12 @@ impl ElectionService {
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<pb::LeaderResponse>, Status> {
         self.handle.admit(&request)?;
-        note(|record| record.key = request.get_ref().name.clone());
+        self.handle.service.note(|record| record.key = request.get_ref().name.clone());
         let ReadPoint { state, raft_term, .. } = self.handle.read().await?;
-        let leader =
-            holder(&self.handle.for_request(&request), &state, &request.get_ref().name).await?;
+        let leader = holder(&self.handle, &state, &request.get_ref().name).await?;
         let leader = leader.ok_or_else(|| Status::unknown("election: no leader"))?;
         let header = Some(self.handle.responder(raft_term).header(state.revision()));
-        let leader = self.handle.service.values().load(leader).await.map_err(to_status)?;
+        let leader = self.handle.service.load_values(leader).await.map_err(to_status)?;
         Ok(Response::new(pb::LeaderResponse { header, kv: Some(key_value(leader)) }))
     }
 
@@ -83,13 +82,12 @@ impl ElectionService {
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<ReceiverStream<Result<pb::LeaderResponse, Status>>>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.for_request(&request);
         let name = request.into_inner().name;
-        note(|record| record.key = name.clone());
+        self.handle.service.note(|record| record.key = name.clone());
         let (responses, stream) = mpsc::channel(MAX_RESPONSES);
         let first = self.handle.read().await?.state;
-        let observer = Observer { handle, name, responses };
-        tokio::spawn(observer.run(first));
+        let observer = Observer { handle: self.handle.unrecorded(), name, responses };
+        self.handle.service.context().spawn(observer.run(first));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -100,12 +98,17 @@ impl ElectionService {
         request: Request<pb::ResignRequest>,
     ) -> Result<Response<pb::ResignResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.for_request(&request);
         let pb::LeaderKey { key, rev, .. } =
             request.into_inner().leader.ok_or_else(no_leader_field)?;
-        let resigned =
-            handle.service.execute_for_lock(lock::release(key, rev)).await.map_err(lock_status)?;
-        Ok(Response::new(pb::ResignResponse { header: Some(handle.header(resigned.revision)) }))
+        let resigned = self
+            .handle
+            .service
+            .execute_for_lock(lock::release(key, rev))
+            .await
+            .map_err(lock_status)?;
+        Ok(Response::new(pb::ResignResponse {
+            header: Some(self.handle.header(resigned.revision)),
+        }))
     }
 }
 
@@ -164,7 +167,7 @@ impl Observer {
     async fn follow(&self, key: Bytes, after: i64) -> Result<(), Status> {
         let request = WatchRequest { key, start_revision: after + 1, ..WatchRequest::default() };
         let service = &self.handle.service;
-        let mut responses = service.watches().watch(service.caller(), vec![request]);
+        let mut responses = service.watches().watch(service.context(), vec![request]);
         loop {
             match responses.next().await.map_err(to_status)?.body {
                 WatchBody::Events { events, .. } => {
@@ -188,7 +191,7 @@ impl Observer {
         let request =
             WatchRequest { key, range_end, start_revision: after + 1, ..WatchRequest::default() };
         let service = &self.handle.service;
-        let mut responses = service.watches().watch(service.caller(), vec![request]);
+        let mut responses = service.watches().watch(service.context(), vec![request]);
         while !matches!(
             responses.next().await.map_err(to_status)?.body,
             WatchBody::Events { .. } | WatchBody::Compacted { .. }
@@ -198,7 +201,7 @@ impl Observer {
 
     async fn tell(&self, revision: i64, leader: KeyValue) -> Result<(), Status> {
         let header = Some(self.handle.responder_now().header(revision));
-        let leader = self.handle.service.values().load(leader).await.map_err(to_status)?;
+        let leader = self.handle.service.load_values(leader).await.map_err(to_status)?;
         let response = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
         self.responses.send(Ok(response)).await.map_err(|_| ApiError::Canceled.into())
     }

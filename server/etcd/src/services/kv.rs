@@ -1,4 +1,4 @@
-//! The KV service. Each handler validates the request, passes it to the service, converts any
+//! The KV self. Each handler validates the request, passes it to the service, converts any
 //! error, and adds the response header.
 
 use prost::Message;
@@ -6,7 +6,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_kv::ReadPoint;
 use tenure_service::MAX_INLINE_READ;
-use tenure_service::activity::{Class, note};
+use tenure_service::activity::Class;
 use tenure_service::admission::fair_queue::Permit;
 use tenure_store::{
     Access, Cost, HasValues, RangeRequest, Rejection, ResponseOp, Selection, Snapshot, SortTarget,
@@ -25,11 +25,11 @@ use crate::handle::{Executed, Handle};
 use crate::services::range_chunks::{ChunkStream, RangeChunks};
 use crate::services::shared_ranges::{MAX_SHARED_BYTES, SharedRanges};
 
-/// The handlers of the KV service.
+/// The handlers of the KV self.
 #[derive(Clone)]
 pub(crate) struct KvService {
-    handle: Handle,
-    ranges: SharedRanges,
+    pub(crate) handle: Handle,
+    pub(crate) ranges: SharedRanges,
 }
 
 /// Maximum number of keys that the comparisons of a read-only transaction may examine in total: a
@@ -37,24 +37,15 @@ pub(crate) struct KvService {
 const MAX_COMPARED_KEYS: usize = 1 << 26;
 
 impl KvService {
-    pub(crate) fn new(handle: Handle) -> KvService {
-        KvService { handle, ranges: SharedRanges::default() }
-    }
-
-    /// Returns a copy of this service that acts for the caller of `request`.
-    fn for_request<T>(&self, request: &Request<T>) -> KvService {
-        KvService { handle: self.handle.for_request(request), ranges: self.ranges.clone() }
-    }
-
     /// Loads the on-disk values of a small response into memory.
     async fn load<T: HasValues + Send + 'static>(&self, response: T) -> Result<T, Status> {
-        self.handle.service.values().load(response).await.map_err(to_status)
+        self.handle.service.load_values(response).await.map_err(to_status)
     }
 
     /// Loads the on-disk values of the response to an executed write. An unreadable value is
     /// reported as `DataLoss`, so that the client does not retry the write.
     async fn load_executed<T: HasValues + Send + 'static>(&self, response: T) -> Result<T, Status> {
-        self.handle.service.values().load(response).await.map_err(executed_status)
+        self.handle.service.load_values(response).await.map_err(executed_status)
     }
 
     /// Converts the store's rejection of a read to a gRPC status. If the cause is a value that
@@ -100,22 +91,19 @@ impl KvService {
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
         self.handle.admit(&request)?;
-        let service = self.for_request(&request);
         let request = request.into_inner();
         let is_serializable = request.serializable;
         let request = request.into_store();
-        note(|record| record.set_range(&request.key, &request.range_end));
+        self.handle.service.note(|record| record.set_range(&request.key, &request.range_end));
         tenure_store::check_range(&request).map_err(rejected)?;
-        let (state, responder) = service.state(is_serializable, access(&request)).await?;
+        let (state, responder) = self.state(is_serializable, access(&request)).await?;
         self.handle.service.metrics().local_ranges.inc();
         if let Some(selection) = select_at_once(&state, &request)? {
             drop(state);
-            return Ok(Response::new(
-                responder.range(service.load(selection.into_response()).await?),
-            ));
+            return Ok(Response::new(responder.range(self.load(selection.into_response()).await?)));
         }
         // Boxed, so that the futures of the many small ranges need no space for this path.
-        Box::pin(service.large_range(request, is_serializable, state, responder)).await
+        Box::pin(self.large_range(request, is_serializable, state, responder)).await
     }
 
     pub(crate) async fn range_stream(
@@ -123,31 +111,30 @@ impl KvService {
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<ChunkStream>, Status> {
         self.handle.admit(&request)?;
-        let service = self.for_request(&request);
         let request = request.into_inner();
         let is_serializable = request.serializable;
         let request = request.into_store();
-        note(|record| record.set_range(&request.key, &request.range_end));
+        self.handle.service.note(|record| record.set_range(&request.key, &request.range_end));
         check_range_stream(&request)?;
         let max_chunk_bytes = self.handle.service.max_request_bytes();
         let pool = self.handle.service.pool();
-        let (state, responder) = service.state(is_serializable, access(&request)).await?;
+        let (state, responder) = self.state(is_serializable, access(&request)).await?;
         self.handle.service.metrics().local_ranges.inc();
         // An invalid request fails at once, as an error of the call.
         let values = self.handle.service.values().clone();
         let read_value: ReadValue = Box::new(move |value| values.read(value));
         if let Some(selection) = select_at_once(&state, &request)? {
-            let pairs = service.load(selection.pairs.collect::<Vec<_>>()).await?.into();
+            let pairs = self.load(selection.pairs.collect::<Vec<_>>()).await?.into();
             let chunks = RangeChunks::new(
                 Selection { pairs, ..selection },
                 responder,
                 read_value,
                 max_chunk_bytes,
             );
-            return Ok(Response::new(chunks.send(pool, true)));
+            return Ok(Response::new(chunks.send(&self.handle.service, true)));
         }
         let cost = Cost::of_range(&request, &state);
-        let Admitted { read, state, responder } = service
+        let Admitted { read, state, responder } = self
             .admit_large_read(cost, is_serializable, access(&request), state, responder)
             .await?;
         let selection = pool.run_read(read, move |_| {
@@ -157,7 +144,7 @@ impl KvService {
         let selection =
             selection.await.map_err(|_| ApiError::Stopped)?.map_err(|why| self.rejected(why))?;
         let chunks = RangeChunks::new(selection, responder, read_value, max_chunk_bytes);
-        Ok(Response::new(chunks.send(pool, false)))
+        Ok(Response::new(chunks.send(&self.handle.service, false)))
     }
 
     pub(crate) async fn put(
@@ -166,11 +153,10 @@ impl KvService {
     ) -> Result<Response<pb::PutResponse>, Status> {
         self.handle.admit(&request)?;
         let once = once::parse(&request)?;
-        let service = self.for_request(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
         let Executed { response, responder, execution, .. } =
-            service.handle.execute_once(request.into_store(), size_bytes, once).await?;
+            self.handle.execute_once(request.into_store(), size_bytes, once).await?;
         let response = self.load_executed(response).await;
         confirm(response.map(|it| Response::new(responder.put(it))), execution)
     }
@@ -181,11 +167,10 @@ impl KvService {
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         self.handle.admit(&request)?;
         let once = once::parse(&request)?;
-        let service = self.for_request(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
         let Executed { response, responder, execution, .. } =
-            service.handle.execute_once(request.into_store(), size_bytes, once).await?;
+            self.handle.execute_once(request.into_store(), size_bytes, once).await?;
         if response.size_bytes() <= MAX_INLINE_READ.bytes {
             let response = self.load_executed(response).await;
             return confirm(
@@ -203,7 +188,6 @@ impl KvService {
     ) -> Result<Response<pb::TxnResponse>, Status> {
         self.handle.admit(&request)?;
         let once = once::parse(&request)?;
-        let service = self.for_request(&request);
         let request = request.into_inner();
         let (request, size_bytes) = if request.has_few_operations() {
             decode_txn(request)?
@@ -211,10 +195,10 @@ impl KvService {
             Box::pin(self.decode_large_txn(request)).await?
         };
         if request.is_read_only() && once.is_none() {
-            return service.read_txn(request).await;
+            return self.read_txn(request).await;
         }
         let Executed { response, responder, execution, .. } =
-            service.handle.execute_once(request, size_bytes, once).await?;
+            self.handle.execute_once(request, size_bytes, once).await?;
         if response.size_bytes() <= MAX_INLINE_READ.bytes {
             let response = self.load_executed(response).await;
             return confirm(response.map(|it| Response::new(responder.txn(it))), execution);
@@ -231,7 +215,7 @@ impl KvService {
     ) -> Result<Response<pb::CompactionResponse>, Status> {
         self.handle.admit(&request)?;
         let Executed { revision, responder, .. } =
-            self.handle.for_request(&request).execute(request.into_inner().into_store(), 0).await?;
+            self.handle.execute(request.into_inner().into_store(), 0).await?;
         Ok(Response::new(responder.compaction(revision)))
     }
 }
@@ -242,7 +226,7 @@ impl KvService {
     async fn decode_large_txn(&self, request: UndecodedTxn) -> Result<(TxnRequest, usize), Status> {
         let pool = self.handle.service.pool();
         let limits = *self.handle.service.limits();
-        let permit = pool.decoding_permit().await;
+        let permit = pool.decoding_permit(self.handle.service.client_id()).await;
         let decoded = pool.run_read(permit, move |_| {
             let (request, size_bytes) = decode_txn(request)?;
             tenure_store::check_txn(&request, &limits).map_err(rejected)?;
@@ -253,7 +237,7 @@ impl KvService {
 
     /// Executes a read-only transaction, which does not go through the log.
     async fn read_txn(&self, request: TxnRequest) -> Result<Response<pb::TxnResponse>, Status> {
-        note(|record| {
+        self.handle.service.note(|record| {
             record.class = Class::Read;
             record.describe_txn(&request);
         });
@@ -358,11 +342,11 @@ impl KvService {
         responder: Responder,
     ) -> Result<Admitted, Status> {
         let pool = self.handle.service.pool();
-        if let Some(read) = pool.try_read_permit(cost.bytes()) {
+        if let Some(read) = pool.try_read_permit(self.handle.service.client_id(), cost.bytes()) {
             return Ok(Admitted { read, state, responder });
         }
         pool.discard(state);
-        let read = pool.read_permit_for(cost.bytes()).await;
+        let read = pool.read_permit_for(self.handle.service.client_id(), cost.bytes()).await;
         let (state, responder) = self.state(is_serializable, access).await?;
         Ok(Admitted { read, state, responder })
     }
@@ -374,7 +358,7 @@ impl KvService {
         chunks: impl FnOnce(&dyn Fn() -> bool) -> Result<Chunks, EncodeError> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let pool = self.handle.service.pool();
-        let read = pool.read_permit_for(cost_bytes).await;
+        let read = pool.read_permit_for(self.handle.service.client_id(), cost_bytes).await;
         let chunks = pool.run_read(read, chunks);
         let chunks = chunks.await.map_err(|_| ApiError::Stopped)?.map_err(|why| match why {
             EncodeError::Unreadable(error) => {

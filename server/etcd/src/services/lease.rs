@@ -7,8 +7,8 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_kv::{KeptAlive, Owner, ReadPoint};
 use tenure_replica::Failure;
-use tenure_service::activity::{Class, Origin, current_origin, note};
-use tenure_service::admission::memory_budget;
+use tenure_service::RequestContext;
+use tenure_service::activity::{Class, Origin};
 use tenure_store::{Access, LeaseCommand, Snapshot};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -45,11 +45,10 @@ impl LeaseService {
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
         self.handle.admit(&request)?;
         let once = once::parse(&request)?;
-        let handle = self.handle.for_request(&request);
         let pb::LeaseGrantRequest { ttl, id } = request.into_inner();
-        let granted = handle.service.grant(id, ttl, once).await.map_err(to_status)?;
+        let granted = self.handle.service.grant(id, ttl, once).await.map_err(to_status)?;
         let (id, ttl) = granted.response;
-        let header = Some(handle.header(granted.revision));
+        let header = Some(self.handle.header(granted.revision));
         let response = pb::LeaseGrantResponse { header, id, ttl, error: String::new() };
         confirm(Ok(Response::new(response)), granted.execution)
     }
@@ -61,7 +60,7 @@ impl LeaseService {
         self.handle.admit(&request)?;
         let once = once::parse(&request)?;
         let revoke = LeaseCommand::Revoke { id: request.get_ref().id };
-        let revoked = self.handle.for_request(&request).execute_once(revoke, 0, once).await?;
+        let revoked = self.handle.execute_once(revoke, 0, once).await?;
         let response = pb::LeaseRevokeResponse { header: Some(revoked.header()) };
         confirm(Ok(Response::new(response)), revoked.execution)
     }
@@ -75,12 +74,12 @@ impl LeaseService {
         }
         let (responses, stream) = mpsc::channel(MAX_RESPONSES);
         let renewing = KeepAliveStream {
-            handle: self.handle.clone(),
-            credentials: Credentials::from_request(&request),
-            origin: current_origin(),
+            handle: self.handle.unrecorded(),
+            credentials: self.handle.credentials(request.metadata().as_ref()),
+            origin: self.handle.service.context().origin(),
             in_flight: VecDeque::new(),
         };
-        memory_budget::spawn(renewing.run(request.into_inner(), responses));
+        self.handle.service.context().spawn(renewing.run(request.into_inner(), responses));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -89,10 +88,9 @@ impl LeaseService {
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         self.handle.admit(&request)?;
-        let caller = self.handle.for_request(&request);
         let handle = self.handle.clone();
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        note(|record| record.owner = Some(Owner::Lease(id)));
+        self.handle.service.note(|record| record.owner = Some(Owner::Lease(id)));
         let access = if keys { Access::KeysOfLease(id) } else { Access::AnyUser };
         let is_long =
             |state: &Snapshot| keys && lists::are_long(state.leased_keys(id).map(Bytes::len));
@@ -114,7 +112,7 @@ impl LeaseService {
                 ..unknown
             }
         };
-        lists::respond(&caller, access, is_long, list).await
+        lists::respond(&self.handle, access, is_long, list).await
     }
 
     pub(crate) async fn lease_leases(
@@ -129,8 +127,7 @@ impl LeaseService {
             pb::LeaseLeasesResponse { header, leases }
         };
         let is_long = |state: &Snapshot| lists::are_long(state.leases().map(|_| 0));
-        lists::respond(&self.handle.for_request(&request), Access::KeysOfAllLeases, is_long, list)
-            .await
+        lists::respond(&self.handle, Access::KeysOfAllLeases, is_long, list).await
     }
 }
 
@@ -174,8 +171,11 @@ impl KeepAliveStream {
         let mut asks_for_more = true;
         while asks_for_more || !self.in_flight.is_empty() {
             let has_capacity = self.in_flight.len() < MAX_RENEWALS;
-            let _unread =
-                if has_capacity { None } else { memory_budget::unread().map_err(to_status)? };
+            let _unread = if has_capacity {
+                None
+            } else {
+                self.handle.service.context().reserve_unread().map_err(to_status)?
+            };
             tokio::select! {
                 request = requests.message(), if asks_for_more && has_capacity => {
                     match request? {
@@ -191,7 +191,7 @@ impl KeepAliveStream {
                 }
                 Some((renewal, outcome)) = next(&mut self.in_flight) => {
                     let kept = outcome.map_err(|failure| to_status(failure.into()))?;
-                    send(responses, self.on_renewed(renewal, kept)).await?;
+                    send(self.handle.service.context(), responses, self.on_renewed(renewal, kept)).await?;
                 }
             }
         }
@@ -234,9 +234,13 @@ impl KeepAliveStream {
 
 /// Queues a keep-alive response, and waits if the queue is full. Meanwhile the client's requests
 /// pile up unread, so one HTTP/2 stream window is charged to the client's memory budget.
-async fn send(responses: &Responses, response: pb::LeaseKeepAliveResponse) -> Result<(), Status> {
+async fn send(
+    context: &RequestContext,
+    responses: &Responses,
+    response: pb::LeaseKeepAliveResponse,
+) -> Result<(), Status> {
     if let Err(TrySendError::Full(response)) = responses.try_send(Ok(response)) {
-        let _unread = memory_budget::unread().map_err(to_status)?;
+        let _unread = context.reserve_unread().map_err(to_status)?;
         // If the client is gone, the stream ends.
         let _ = responses.send(response).await;
     }

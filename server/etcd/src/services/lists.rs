@@ -46,7 +46,7 @@ pub(crate) async fn respond<T: Message + Default>(
     // A queued request must not keep an old state in memory.
     let pool = handle.service.pool();
     pool.discard(latest);
-    let read = pool.read_permit().await;
+    let read = pool.read_permit(handle.service.client_id()).await;
     let latest = handle.read().await?;
     let caller = handle.clone();
     let chunks = pool.run_read(read, move |_| {

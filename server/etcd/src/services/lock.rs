@@ -21,10 +21,10 @@ impl LockService {
         request: Request<pb::LockRequest>,
     ) -> Result<Response<pb::LockResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.for_request(&request);
         let pb::LockRequest { name, lease } = request.into_inner();
-        let held = handle.service.lock(name, lease, Bytes::new()).await.map_err(lock_status)?;
-        let header = Some(handle.responder_now().header(held.revision));
+        let held =
+            self.handle.service.lock(name, lease, Bytes::new()).await.map_err(lock_status)?;
+        let header = Some(self.handle.responder_now().header(held.revision));
         Ok(Response::new(pb::LockResponse { header, key: held.claim.key }))
     }
 
@@ -35,11 +35,10 @@ impl LockService {
         request: Request<pb::UnlockRequest>,
     ) -> Result<Response<pb::UnlockResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.for_request(&request);
         let key = request.into_inner().key;
         let size_bytes = key.len();
         let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
-        let deleted = handle.execute(delete, size_bytes).await.map_err(as_etcd)?;
+        let deleted = self.handle.execute(delete, size_bytes).await.map_err(as_etcd)?;
         Ok(Response::new(pb::UnlockResponse { header: Some(deleted.header()) }))
     }
 }

@@ -7,7 +7,7 @@ use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::znodes::HAS_ZNODES;
 use tenure_raft::{Index, NodeId, TransferError};
 use tenure_runtime::TransferFailure;
-use tenure_service::activity::{Class, note};
+use tenure_service::activity::Class;
 use tenure_store::Access;
 use tonic::{Request, Response, Status};
 
@@ -54,7 +54,7 @@ impl MaintenanceService {
         // Only root may see the names of arbitrary keys.
         if status.has_lost_values
             && self.handle.service.knows_users()
-            && self.handle.for_request(&request).service.permit_here(Access::Root).await.is_ok()
+            && self.handle.service.permit_here(Access::Root).await.is_ok()
         {
             errors.extend(
                 self.handle
@@ -104,8 +104,8 @@ impl MaintenanceService {
         let revision = request.get_ref().revision;
         // Take the permit first, so that a queued request keeps no old state in memory.
         let pool = self.handle.service.pool();
-        let permit = pool.hash_permit().await;
-        let (state, responder) = self.handle.for_request(&request).state_for_root().await?;
+        let permit = pool.hash_permit(self.handle.service.client_id()).await;
+        let (state, responder) = self.handle.state_for_root().await?;
         let store_revision = state.revision();
         if let Some(hash) = self.handle.service.compaction_hash(revision).await {
             return Ok(Response::new(responder.hash_kv(store_revision, hash)));
@@ -126,7 +126,7 @@ impl MaintenanceService {
         request: Request<pb::HashRequest>,
     ) -> Result<Response<pb::HashResponse>, Status> {
         self.handle.admit(&request)?;
-        let (state, responder) = self.handle.for_request(&request).state_for_root().await?;
+        let (state, responder) = self.handle.state_for_root().await?;
         let header = Some(responder.header(state.revision()));
         Ok(Response::new(pb::HashResponse { header, hash: state.state_hash().0 as u32 }))
     }
@@ -146,12 +146,14 @@ impl MaintenanceService {
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
         self.handle.admit(&request)?;
-        note(|record| record.detail = format!("member {:x}", request.get_ref().target_id));
+        self.handle
+            .service
+            .note(|record| record.detail = format!("member {:x}", request.get_ref().target_id));
         let mut leadership = self.handle.service.leadership().clone();
         if !leadership.borrow().is_leader {
             return Err(ApiError::NotLeader.into());
         }
-        self.handle.for_request(&request).permit(&self.handle.read().await?.state, Access::Root)?;
+        self.handle.permit(&self.handle.read().await?.state, Access::Root)?;
         let target =
             NodeId::new(request.get_ref().target_id).ok_or(ApiError::BadLeaderTransferee)?;
         self.handle.service.member().transfer_leadership(Some(target)).await.map_err(
@@ -180,16 +182,14 @@ impl MaintenanceService {
     ) -> Result<Response<pb::AlarmResponse>, Status> {
         let action = request.get_ref().action();
         if action != pb::alarm_request::AlarmAction::Get {
-            note(|record| {
+            self.handle.service.note(|record| {
                 record.class = Class::Admin("changed an alarm");
                 record.detail =
                     format!("{} {}", action.as_str_name(), request.get_ref().alarm().as_str_name());
             });
         }
         self.handle.admit(&request)?;
-        Ok(Response::new(
-            alarms::alarm(&self.handle.for_request(&request), request.get_ref()).await?,
-        ))
+        Ok(Response::new(alarms::alarm(&self.handle, request.get_ref()).await?))
     }
 
     pub(crate) async fn snapshot(
@@ -197,11 +197,11 @@ impl MaintenanceService {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<SnapshotStream>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.for_request(&request);
         // Take the permit first, so that a queued request keeps no old state in memory.
-        let permit = handle.service.pool().backup_permit().await;
-        let (state, responder) = handle.state_for_root().await?;
-        handle.service.permit_znodes(&state).map_err(to_status)?;
+        let permit =
+            self.handle.service.pool().backup_permit(self.handle.service.client_id()).await;
+        let (state, responder) = self.handle.state_for_root().await?;
+        self.handle.service.permit_znodes(&state).map_err(to_status)?;
         let state = self.handle.service.without_lost_history(state).await.map_err(to_status)?;
         let state = state.map_err(|lost| {
             Status::failed_precondition(format!(
@@ -219,7 +219,15 @@ impl MaintenanceService {
         let values = self.handle.service.values().clone();
         let read = Box::new(move |value: &_| values.read(value));
         Ok(Response::new(
-            save::stream(permit, state, keys, responder.raft_term, read).map_err(to_status)?,
+            save::stream(
+                permit,
+                self.handle.service.context(),
+                state,
+                keys,
+                responder.raft_term,
+                read,
+            )
+            .map_err(to_status)?,
         ))
     }
 
@@ -227,8 +235,10 @@ impl MaintenanceService {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        note(|record| record.detail = request.get_ref().action().as_str_name().into());
+        self.handle
+            .service
+            .note(|record| record.detail = request.get_ref().action().as_str_name().into());
         self.handle.admit(&request)?;
-        Ok(Response::new(downgrade(&self.handle.for_request(&request), request.get_ref()).await?))
+        Ok(Response::new(downgrade(&self.handle, request.get_ref()).await?))
     }
 }

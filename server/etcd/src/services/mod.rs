@@ -12,5 +12,5 @@ pub(crate) mod lists;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
 pub(crate) mod range_chunks;
-mod shared_ranges;
+pub(crate) mod shared_ranges;
 pub(crate) mod watch;

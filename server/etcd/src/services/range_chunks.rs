@@ -4,14 +4,12 @@
 //! Each chunk is built while the previous chunk is being sent.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tenure_api::pb::etcdserverpb as pb;
-use tenure_service::Error;
-use tenure_service::admission::blocking_pool::BlockingPool;
 use tenure_service::admission::response_stream::{self, ResponseStream, Source};
 use tenure_service::admission::stall_timeout::MAX_STALL;
+use tenure_service::{Error, Service};
 use tenure_store::{HasValues, KeyValue, RangeResponse, Selection};
 use tonic::Status;
 use tonic::codegen::tokio_stream::Stream;
@@ -106,9 +104,11 @@ impl RangeChunks {
 
     /// Starts a task that builds the chunks, and returns them as a stream. They are built on the
     /// blocking pool, unless the range is small and `is_loaded`.
-    pub(crate) fn send(self, pool: &Arc<BlockingPool>, is_loaded: bool) -> ChunkStream {
+    pub(crate) fn send(self, service: &Service, is_loaded: bool) -> ChunkStream {
         let source = RangeChunks { is_loaded, ..self };
-        ChunkStream { chunks: response_stream::send(source, pool, MAX_STALL) }
+        ChunkStream {
+            chunks: response_stream::send(source, service.pool(), service.context(), MAX_STALL),
+        }
     }
 }
 

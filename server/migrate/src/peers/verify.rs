@@ -279,7 +279,7 @@ impl Verifier {
                 Response::Hash { hash, .. }
                     if compacted == compact_revision && latest >= revision =>
                 {
-                    let permit = self.service.pool().hash_permit().await;
+                    let permit = self.service.pool().hash_permit(self.service.client_id()).await;
                     let own = self.service.pool().run(move || {
                         let _permit = permit;
                         let started = Instant::now();

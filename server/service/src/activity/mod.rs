@@ -1,8 +1,8 @@
 //! One record for each request of any protocol, and everything that is fed from it
 //! (`docs/internals/design/front-ends.md`).
 //!
-//! A front end begins a [`Recording`] when a request arrives. The service [notes](note) the keys,
-//! the revision and the times while it serves the request. When the recording ends, the
+//! A front end begins a [`Recording`] when a request arrives. The service [notes](crate::RequestContext::note)
+//! the keys, the revision and the times while it serves the request. When the recording ends, the
 //! [`Recorder`] passes the [`Record`] to the load statistics, the log, the [`AuditLog`] and the
 //! [`Tracer`].
 
@@ -23,4 +23,4 @@ pub(crate) use describe::describe_change;
 pub use load::{Load, LoadRow, LoadTable};
 pub use origin::{Address, Origin, Protocol};
 pub use record::{Class, KeyWrite, Phases, Record, Verdict, escape_key, time_between};
-pub use recorder::{RecordOptions, Recorder, Recording, Tracer, current_origin, note};
+pub use recorder::{RecordOptions, Recorder, Recording, SharedRecording, Tracer};

@@ -1,10 +1,7 @@
 //! Begins the records of requests, and passes the finished ones to their consumers.
 
-use std::cell::RefCell;
 use std::fmt;
-use std::future::poll_fn;
 use std::ops::{Deref, DerefMut};
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -21,21 +18,6 @@ use super::record::{Class, KeyWrite, Record, Verdict};
 
 /// The maximum number of keys in one audit line about the end of a lease or session.
 const KEYS_PER_LINE: usize = 256;
-
-thread_local! {
-    /// The record of the request that this thread is serving: see [`Recording::enter`].
-    static CURRENT: RefCell<Option<Box<Record>>> = const { RefCell::new(None) };
-}
-
-/// Calls `change` with the record of the request that is being served, if there is one.
-pub fn note<T>(change: impl FnOnce(&mut Record) -> T) -> Option<T> {
-    CURRENT.with_borrow_mut(|current| current.as_deref_mut().map(change))
-}
-
-/// Returns the client of the request that is being served, or else an unknown client.
-pub fn current_origin() -> Origin {
-    note(|record| record.origin.clone()).unwrap_or(Origin::new(Address::Unknown, Protocol::Grpc))
-}
 
 /// An exporter of traces.
 pub trait Tracer: Send + Sync + fmt::Debug {
@@ -87,9 +69,9 @@ impl Recorder {
         class: Class,
         began: Instant,
     ) -> Recording {
-        let mut record = Box::new(Record::new(origin, call, class, began));
+        let mut record = Record::new(origin, call, class, began);
         record.lists_writes = self.options.audit.is_some();
-        Recording { record: Some(record), recorder: Some(self.clone()) }
+        Recording { record, recorder: Some(self.clone()) }
     }
 
     /// Whether only the table of load would use the record of a successful read that has not
@@ -214,8 +196,7 @@ fn log_expiry(record: &Record, deleted: usize) {
 /// The record of a request in flight. Dropping it ends the request, so that a client cannot avoid
 /// the audit log by disconnecting.
 pub struct Recording {
-    /// The record; `None` only while it is the thread's current one.
-    record: Option<Box<Record>>,
+    record: Record,
     recorder: Option<Arc<Recorder>>,
 }
 
@@ -224,32 +205,7 @@ impl Recording {
     /// itself to a client, such as a batch of ZooKeeper's requests.
     pub fn unreported(origin: Origin) -> Recording {
         let record = Record::new(origin, "", Class::Upkeep, Instant::now());
-        Recording { record: Some(Box::new(record)), recorder: None }
-    }
-
-    /// Calls `work`, during which [`note`] refers to this record.
-    pub fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        /// A guard that takes the record back, even after a panic.
-        struct Entered<'a>(&'a mut Recording);
-        impl Drop for Entered<'_> {
-            fn drop(&mut self) {
-                self.0.swap_with_current();
-            }
-        }
-        self.swap_with_current();
-        let _entered = Entered(self);
-        work()
-    }
-
-    #[inline]
-    fn swap_with_current(&mut self) {
-        CURRENT.with_borrow_mut(|current| std::mem::swap(current, &mut self.record));
-    }
-
-    /// Runs a future, during which [`note`] refers to this record.
-    pub async fn scope<T>(&mut self, work: impl Future<Output = T>) -> T {
-        let mut work = pin!(work);
-        poll_fn(|context| self.enter(|| work.as_mut().poll(context))).await
+        Recording { record, recorder: None }
     }
 
     /// Counts bytes of the response. Those of a stream appear in the load at once.
@@ -275,14 +231,14 @@ impl Deref for Recording {
 
     #[inline]
     fn deref(&self) -> &Record {
-        self.record.as_ref().expect("`enter` borrows the recording")
+        &self.record
     }
 }
 
 impl DerefMut for Recording {
     #[inline]
     fn deref_mut(&mut self) -> &mut Record {
-        self.record.as_mut().expect("`enter` borrows the recording")
+        &mut self.record
     }
 }
 
@@ -291,5 +247,22 @@ impl Drop for Recording {
         if self.recorder.is_some() {
             self.finish(Instant::now());
         }
+    }
+}
+
+/// A recording that a front end shares with the [context](crate::RequestContext) of its request.
+/// That may outlive the request, so the front end must [finish](Recording::finish) it.
+#[derive(Clone)]
+pub struct SharedRecording(Arc<Mutex<Recording>>);
+
+impl SharedRecording {
+    /// Shares a recording.
+    pub fn new(recording: Recording) -> SharedRecording {
+        SharedRecording(Arc::new(Mutex::new(recording)))
+    }
+
+    /// Locks the recording. Nothing may be noted through the context meanwhile.
+    pub fn lock(&self) -> MutexGuard<'_, Recording> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

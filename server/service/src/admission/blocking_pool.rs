@@ -101,35 +101,35 @@ impl BlockingPool {
     }
 
     /// Waits for a permit for a large read that does not take long.
-    pub async fn read_permit(&self) -> Permit {
-        self.read_permit_for(0).await
+    pub async fn read_permit(&self, client: ClientId) -> Permit {
+        self.read_permit_for(client, 0).await
     }
 
     /// Waits for a permit for a read with this estimated [cost](tenure_store::Cost). A long read
     /// does not get the reserve, so that those threads are never busy for long.
-    pub async fn read_permit_for(&self, cost_bytes: u64) -> Permit {
-        self.reads.acquire_with(ClientId::current(), cost_bytes <= LONG_READ_BYTES).await
+    pub async fn read_permit_for(&self, client: ClientId, cost_bytes: u64) -> Permit {
+        self.reads.acquire_with(client, cost_bytes <= LONG_READ_BYTES).await
     }
 
     /// Waits for a permit to decode a request that has very many elements. Its cost is unknown, so
     /// it counts as a long read.
-    pub async fn decoding_permit(&self) -> Permit {
-        self.read_permit_for(u64::MAX).await
+    pub async fn decoding_permit(&self, client: ClientId) -> Permit {
+        self.read_permit_for(client, u64::MAX).await
     }
 
     /// Returns a permit like [`Self::read_permit_for`] if one is available without waiting.
-    pub fn try_read_permit(&self, cost_bytes: u64) -> Option<Permit> {
-        self.reads.try_acquire(ClientId::current(), cost_bytes <= LONG_READ_BYTES)
+    pub fn try_read_permit(&self, client: ClientId, cost_bytes: u64) -> Option<Permit> {
+        self.reads.try_acquire(client, cost_bytes <= LONG_READ_BYTES)
     }
 
     /// Waits for a permit to hash the whole store.
-    pub async fn hash_permit(&self) -> Permit {
-        self.hashes.acquire(ClientId::current()).await
+    pub async fn hash_permit(&self, client: ClientId) -> Permit {
+        self.hashes.acquire(client).await
     }
 
     /// Waits for a permit to hash or check a password.
-    pub async fn password_permit(&self) -> Permit {
-        self.passwords.acquire(ClientId::current()).await
+    pub async fn password_permit(&self, client: ClientId) -> Permit {
+        self.passwords.acquire(client).await
     }
 
     /// Waits for a permit to encode the next chunk of a large response.
@@ -138,8 +138,8 @@ impl BlockingPool {
     }
 
     /// Waits for a permit to send a snapshot of the whole state.
-    pub async fn backup_permit(&self) -> Permit {
-        self.backups.acquire(ClientId::current()).await
+    pub async fn backup_permit(&self, client: ClientId) -> Permit {
+        self.backups.acquire(client).await
     }
 
     /// Runs `work` on a pool thread, unless the returned receiver is dropped before the work
@@ -349,8 +349,8 @@ mod tests {
     #[tokio::test]
     async fn a_read_does_not_wait_for_a_hash() {
         let pool = BlockingPool::start().expect("threads");
-        let _read = pool.read_permit().await;
-        let _hash = pool.hash_permit().await;
+        let _read = pool.read_permit(ClientId::default()).await;
+        let _hash = pool.hash_permit(ClientId::default()).await;
         let barrier = Arc::new(Barrier::new(2));
         let both =
             [barrier.clone(), barrier].map(|barrier| pool.run(move || barrier.wait().is_leader()));

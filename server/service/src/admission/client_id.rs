@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::num::NonZero;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A hash of the name of a user whom a client has proved to be.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -12,6 +13,20 @@ impl UserId {
     pub(crate) fn of(name: &str) -> UserId {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(name);
         UserId(NonZero::<u64>::MIN | hash)
+    }
+}
+
+/// An optional user id that tasks share.
+#[derive(Default)]
+pub(super) struct AtomicUser(AtomicU64);
+
+impl AtomicUser {
+    pub(super) fn get(&self) -> Option<UserId> {
+        NonZero::new(self.0.load(Ordering::Relaxed)).map(UserId)
+    }
+
+    pub(super) fn set(&self, user: UserId) {
+        self.0.store(user.0.get(), Ordering::Relaxed);
     }
 }
 

@@ -16,6 +16,7 @@ use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::client_id::ClientId;
 use crate::admission::memory_budget::Reservation;
 use crate::admission::stall_timeout::StallTimeout;
+use crate::context::RequestContext;
 use crate::error::Error;
 
 /// Interval at which the memory of a response is measured again while its client is not reading.
@@ -42,7 +43,7 @@ pub trait Source: Send + 'static {
 /// The receiver of a response's chunks. If the response is aborted, the last item is an error.
 pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 
-/// Spawns a task that produces the chunks of `source` for the current client, and returns their
+/// Spawns a task that produces the chunks of `source` for the client of `context`, and returns their
 /// stream.
 ///
 /// The stream ends with [`Error::Stalled`] if the client reads nothing for
@@ -51,13 +52,14 @@ pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 pub fn send<S: Source>(
     source: S,
     pool: &Arc<BlockingPool>,
+    context: &RequestContext,
     stall_timeout: Duration,
 ) -> ResponseStream<S::Chunk> {
     // One slot is for a chunk, and the other is reserved for the error that aborts the response.
     let (sender, chunks) = mpsc::channel(2);
-    let reserved = Reservation::for_current_client();
+    let reserved = context.reservation();
     let kept = Kept { reserved, dropped_before: pool.dropped_bytes() };
-    let rest = Rest { source, client: ClientId::current(), kept };
+    let rest = Rest { source, client: context.client_id(), kept };
     tokio::spawn(deliver(rest, pool.clone(), sender, stall_timeout));
     chunks
 }
@@ -204,7 +206,8 @@ mod tests {
         let clients = Arc::new(MemoryBudget::new(512 << 20));
         let client = client(&clients, 1);
         let before = client.reserved();
-        let mut chunks = client.serve(|| send(Mebibytes(10), &pool, MAX_STALL));
+        let mut chunks =
+            send(Mebibytes(10), &pool, &RequestContext::new(client.clone()), MAX_STALL);
         assert_eq!(chunks.recv().await.expect("a chunk").expect("no error"), 9);
         assert_eq!(client.reserved(), before, "the state has it, too");
         pool.on_dropped(5 * MIB as u64);
@@ -224,7 +227,8 @@ mod tests {
         let pool = BlockingPool::start().expect("threads");
         let clients = Arc::new(MemoryBudget::new(512 << 20));
         let client = client(&clients, 1);
-        let mut chunks = client.serve(|| send(Mebibytes(1000), &pool, MAX_STALL));
+        let mut chunks =
+            send(Mebibytes(1000), &pool, &RequestContext::new(client.clone()), MAX_STALL);
         assert!(chunks.recv().await.is_some_and(|chunk| chunk.is_ok()));
         pool.on_dropped(900 * MIB as u64);
         let error = loop {

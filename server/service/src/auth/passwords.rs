@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::client_id::ClientId;
 use crate::error::{AuthError, Error};
 
 /// Maximum length of a password. bcrypt ignores any further bytes, so longer passwords are
@@ -58,12 +59,17 @@ impl Passwords {
     }
 
     /// Computes the bcrypt hash that is stored for a password.
-    pub(crate) async fn hash(&self, password: String, salt: [u8; 16]) -> Result<Bytes, Error> {
+    pub(crate) async fn hash(
+        &self,
+        client: ClientId,
+        password: String,
+        salt: [u8; 16],
+    ) -> Result<Bytes, Error> {
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(AuthError::PasswordTooLong.into());
         }
         let cost = self.cost;
-        let hash = self.run(move || bcrypt::hash_with_salt(password, cost, salt)).await?;
+        let hash = self.run(client, move || bcrypt::hash_with_salt(password, cost, salt)).await?;
         hash.map(|hash| hash.to_string().into()).map_err(|error| Error::Internal(error.to_string()))
     }
 
@@ -71,13 +77,14 @@ impl Passwords {
     /// check takes the usual time.
     pub(crate) async fn matches(
         &self,
+        client: ClientId,
         password: String,
         hash: Option<Bytes>,
     ) -> Result<bool, Error> {
         let hash = hash.filter(|hash| !hash.is_empty());
         let is_somebody = hash.is_some();
         let hash = hash.unwrap_or_else(|| self.dummy_hash.clone());
-        let is_equal = self.run(move || {
+        let is_equal = self.run(client, move || {
             canonical(&hash).is_some_and(|hash| bcrypt::verify(password, &hash).unwrap_or(false))
         });
         Ok(is_equal.await? && is_somebody)
@@ -85,9 +92,10 @@ impl Passwords {
 
     async fn run<T: Send + 'static>(
         &self,
+        client: ClientId,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let permit = self.pool.password_permit().await;
+        let permit = self.pool.password_permit(client).await;
         let result = self.pool.run_for_password(move || {
             let _permit = permit;
             work()
@@ -129,8 +137,9 @@ mod tests {
         let with_salt_bits = format!("{}A{}", &hash[..28], &hash[29..]);
         for hash in [format!("{hash}\n"), hash.replacen("2y", "2", 1), with_salt_bits] {
             for (password, is_right) in [("secret", true), ("other", false)] {
-                let matches =
-                    passwords.matches(password.to_owned(), Some(hash.clone().into())).await;
+                let matches = passwords
+                    .matches(ClientId::default(), password.to_owned(), Some(hash.clone().into()))
+                    .await;
                 assert_eq!(matches, Ok(is_right), "{hash}");
             }
         }
@@ -142,9 +151,22 @@ mod tests {
         let dummy_hash = std::str::from_utf8(&passwords.dummy_hash).expect("text");
         assert_eq!(bcrypt::verify("", dummy_hash).ok(), Some(false), "bcrypt can read it");
         for password in ["", "root"] {
-            assert!(!passwords.matches(password.to_owned(), None).await.expect("a check"));
-            let hash = passwords.hash(password.to_owned(), [7; 16]).await.expect("a hash");
-            assert!(passwords.matches(password.to_owned(), Some(hash)).await.expect("a check"));
+            assert!(
+                !passwords
+                    .matches(ClientId::default(), password.to_owned(), None)
+                    .await
+                    .expect("a check")
+            );
+            let hash = passwords
+                .hash(ClientId::default(), password.to_owned(), [7; 16])
+                .await
+                .expect("a hash");
+            assert!(
+                passwords
+                    .matches(ClientId::default(), password.to_owned(), Some(hash))
+                    .await
+                    .expect("a check")
+            );
         }
     }
 }

@@ -76,12 +76,16 @@ impl ValueReader {
     /// # Errors
     ///
     /// As for [`Self::read`].
-    pub async fn load<T: HasValues + Send + 'static>(&self, mut response: T) -> Result<T, Error> {
+    pub(crate) async fn load<T: HasValues + Send + 'static>(
+        &self,
+        client: ClientId,
+        mut response: T,
+    ) -> Result<T, Error> {
         if self.try_load(&mut response) {
             return Ok(response);
         }
         // Boxed, to keep the future of every request small.
-        Box::pin(self.clone().load_from_disk(response)).await
+        Box::pin(self.clone().load_from_disk(client, response)).await
     }
 
     /// Loads values of `response` from the value cache or the page cache, without blocking. Returns
@@ -96,6 +100,7 @@ impl ValueReader {
 
     async fn load_from_disk<T: HasValues + Send + 'static>(
         self,
+        client: ClientId,
         mut response: T,
     ) -> Result<T, Error> {
         let load = move |values: &ValueReader| {
@@ -103,15 +108,16 @@ impl ValueReader {
                 .load_with(|stored| values.read(stored).map(|value| values.remember(stored, value)))
                 .map(|()| response)
         };
-        self.block(load).await
+        self.block(client, load).await
     }
 
     /// Runs `work` on a thread that may block, so that it can call [`Self::read`].
     pub(crate) async fn block<T: Send + 'static>(
         self,
+        client: ClientId,
         work: impl FnOnce(&ValueReader) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let permit = self.0.blocked.acquire(ClientId::current()).await;
+        let permit = self.0.blocked.acquire(client).await;
         let host = self.0.member.host().clone();
         let work = move || {
             let _permit = permit;

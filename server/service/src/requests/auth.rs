@@ -8,7 +8,6 @@ use tenure_replica::Failure;
 use tenure_store::{Caller, UserCommand, Users};
 use tokio::time::timeout;
 
-use crate::activity::note;
 use crate::auth::authenticate::{Identified, Presented, authenticate};
 use crate::auth::tokens::{Timestamp, Token, secret_of};
 use crate::error::{AuthError, Error};
@@ -53,7 +52,7 @@ impl Service {
     ///
     /// [`AuthError::PasswordTooLong`].
     pub async fn hash_password(&self, password: String) -> Result<Bytes, Error> {
-        self.shared.passwords.hash(password, self.host().random_bytes()).await
+        self.shared.passwords.hash(self.client_id(), password, self.host().random_bytes()).await
     }
 
     /// Checks a user's password, and returns a new token.
@@ -67,7 +66,7 @@ impl Service {
         name: String,
         password: String,
     ) -> Result<Executed<String>, Error> {
-        note(|record| record.origin.set_user(&name));
+        self.note(|record| record.origin.set_user(&name));
         let state = self.read().await?.state;
         if !state.users().is_enabled() {
             return Err(AuthError::NotEnabled.into());
@@ -81,7 +80,7 @@ impl Service {
         }
         let (hash, credential) = user.unwrap_or_default();
         if !self.shared.accept_tokens
-            || !self.shared.passwords.matches(password, hash.clone()).await?
+            || !self.shared.passwords.matches(self.client_id(), password, hash.clone()).await?
         {
             return Err(AuthError::WrongPassword.into());
         }

@@ -9,7 +9,7 @@ use tenure_store::znodes::{Kind, TreeCommand};
 use tenure_store::{Access, Rejection, Snapshot};
 use tokio::time::timeout;
 
-use crate::activity::{Address, Load, LoadRow, Origin, Protocol, escape_key, note};
+use crate::activity::{Address, Load, LoadRow, Origin, Protocol, escape_key};
 use crate::error::Error;
 use crate::service::{CountWatches, Executed, Service};
 
@@ -108,8 +108,8 @@ impl Service {
     /// Fails if the caller is not root, or the linearizable read fails. Also
     /// fails if there are such znodes, and the caller [may not see them](Self::permit_znodes).
     pub async fn held_keys(&self, name: Bytes) -> Result<Executed<(Vec<HeldKey>, u64)>, Error> {
-        note(|record| record.key = name.clone());
-        let permit = self.pool().hash_permit().await;
+        self.note(|record| record.key = name.clone());
+        let permit = self.pool().hash_permit(self.client_id()).await;
         let state = self.read().await?.state;
         self.permit(&state, Access::Root)?;
         let may_see_znodes = self.permit_znodes(&state);
@@ -136,8 +136,8 @@ impl Service {
     /// Fails if the caller is not root.
     pub fn disconnect(&self, address: Address) -> Result<u64, Error> {
         self.permit_root()?;
-        let closed = self.memory().disconnect(address);
-        note(|record| record.detail = format!("address {address}, connections {closed}"));
+        let closed = self.memory().disconnect(address, self.client_id());
+        self.note(|record| record.detail = format!("address {address}, connections {closed}"));
         Ok(closed)
     }
 
@@ -151,10 +151,10 @@ impl Service {
         self.permit_root()?;
         // Both are selected before either ends: a client that loses one gives up the other.
         let open_streams = self.watches().streams_of(name);
-        let connections = self.memory().disconnect_user(name);
+        let connections = self.memory().disconnect_user(name, self.client_id());
         self.watches().end_streams(&open_streams);
         let streams = open_streams.len() as u64;
-        note(|record| {
+        self.note(|record| {
             let name = escape_key(name.as_bytes());
             record.detail = format!("user {name}, connections {connections}, streams {streams}");
         });
@@ -178,7 +178,7 @@ impl Service {
         let exists = state.tree().session(id).is_some();
         drop(state);
         let Executed { revision, .. } = self.execute(TreeCommand::EndSession(id), 0).await?;
-        note(|record| record.is_applied = exists);
+        self.note(|record| record.is_applied = exists);
         Ok(Executed::new(exists, revision))
     }
 }

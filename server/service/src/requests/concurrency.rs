@@ -11,14 +11,14 @@ use tenure_kv::lock::{self, Claim, Step};
 use tenure_replica::Failure;
 use tenure_store::watch::{WatchBody, WatchFilter, WatchRequest};
 use tenure_store::{
-    KeyValue, LeaseCommand, RangeRequest, Rejection, RequestOp, Snapshot, TxnRequest, TxnResponse,
+    KeyValue, LeaseCommand, Operation, RangeRequest, Rejection, RequestOp, Snapshot, TxnRequest,
+    TxnResponse,
 };
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio::time::sleep;
 
-use crate::activity::{Class, Recording, current_origin, note};
-use crate::admission::memory_budget::{self, Reservation};
+use crate::activity::{Class, Recording, SharedRecording};
 use crate::error::Error;
 use crate::service::{Executed, Service};
 
@@ -77,17 +77,19 @@ impl Service {
     /// [`Error::LockExpired`] if the lease ends during the wait, or the error of a write or read
     /// that has failed.
     pub async fn lock(&self, name: Bytes, lease: i64, value: Bytes) -> Result<HeldLock, Error> {
-        note(|record| record.key = name.clone());
+        self.note(|record| record.key = name.clone());
         self.require_leader().await?;
         let has_own_lease = lease == 0;
         let (response, outcome) = oneshot::channel();
-        let reserved = Reservation::for_current_client();
+        let reserved = self.context().reservation();
         if let Some(reserved) = &reserved {
             reserved.take(CLAIM_BYTES + name.len() + value.len())?;
         }
         // A call that failed once its key is written would leave that key in the lock's queue.
         let mut service = self.clone();
-        service.patience = None;
+        service.context_mut().patience = None;
+        let unreported = Recording::unreported(self.context().origin());
+        service.context_mut().recording = Some(SharedRecording::new(unreported));
         let mut waiter = LockWaiter { service, name, lease, has_own_lease, value };
         // Use a separate task, so that the claim is removed even if the caller cancels while the
         // claim is being written.
@@ -99,11 +101,9 @@ impl Service {
                 waiter.withdraw(&unheard.claim).await;
             }
         };
-        let mut recording = Recording::unreported(current_origin());
-        let wait = Box::pin(wait);
-        memory_budget::spawn(async move { recording.scope(wait).await });
+        self.context().spawn(wait);
         let held = outcome.await??;
-        note(|record| {
+        self.note(|record| {
             record.owner = Some(Owner::Lease(held.claim.lease));
             record.revision = held.revision;
         });
@@ -159,7 +159,7 @@ impl LockWaiter {
     /// keeps its position.
     async fn claim(&self) -> Result<HeldLock, Error> {
         let request = lock::enqueue(&self.name, self.lease, self.value.clone());
-        let written = self.recorded("LockEnqueue", self.service.execute_for_lock(request)).await?;
+        let written = self.recorded("LockEnqueue", size_bytes(&request), request).await?;
         let revision = written.revision;
         Ok(HeldLock { claim: Claim::from_response(written.response, revision), revision })
     }
@@ -215,7 +215,7 @@ impl LockWaiter {
             ..WatchRequest::default()
         });
         let mut responses =
-            self.service.shared.watches.watch(self.service.caller(), deletes.into());
+            self.service.shared.watches.watch(self.service.context(), deletes.into());
         loop {
             match responses.next().await?.body {
                 WatchBody::Events { events, .. } => {
@@ -281,8 +281,8 @@ impl LockWaiter {
         if self.has_own_lease {
             self.end_own_lease().await;
         } else if claim.is_unheld() || self.waits(claim).await {
-            let withdrawal = self.service.execute_for_lock(claim.withdrawal());
-            let _ = self.recorded("LockWithdraw", withdrawal).await;
+            let withdrawal = claim.withdrawal();
+            let _ = self.recorded("LockWithdraw", size_bytes(&withdrawal), withdrawal).await;
         }
     }
 
@@ -295,22 +295,27 @@ impl LockWaiter {
 
     async fn end_own_lease(&self) {
         if self.has_own_lease && self.lease != 0 {
-            let revoke =
-                async { self.service.execute(LeaseCommand::Revoke { id: self.lease }, 0).await };
-            let _ = self.recorded("LeaseRevoke", revoke).await;
+            let revoke = LeaseCommand::Revoke { id: self.lease };
+            let _ = self.recorded("LeaseRevoke", 0, revoke).await;
         }
     }
 
     /// Gives a write a record of its own, because the call may wait for long, or have ended.
-    async fn recorded<T>(
+    async fn recorded<R: Operation>(
         &self,
         call: &'static str,
-        write: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
+        size_bytes: usize,
+        request: R,
+    ) -> Result<Executed<R::Output>, Error> {
+        let origin = self.service.context().origin();
         let mut recording =
-            self.service.recorder().begin(current_origin(), call, Class::Write, Instant::now());
+            self.service.recorder().begin(origin, call, Class::Write, Instant::now());
         recording.owner = Some(Owner::Lease(self.lease));
-        let result = recording.scope(Box::pin(write)).await;
+        let shared = SharedRecording::new(recording);
+        let mut service = self.service.clone();
+        service.context_mut().recording = Some(shared.clone());
+        let result = Box::pin(service.execute(request, size_bytes)).await;
+        let mut recording = shared.lock();
         match &result {
             Ok(_) => recording.succeed(),
             Err(Error::Failed(_)) => recording.result = "Unavailable",

@@ -1,7 +1,5 @@
 //! The effect of [draining](Fitness) on requests.
 
-use std::time::Duration;
-
 use tenure_raft::Quorum;
 use tenure_raft::quorum::quorum_value;
 
@@ -15,18 +13,9 @@ impl Service {
         &self.shared.fitness
     }
 
-    /// Returns a handle for a client that retries refused requests, and waits for at most
-    /// `patience`. Its requests are refused if the member would not complete them in that time.
-    /// Other requests wait for a leader until they time out.
-    #[must_use]
-    pub fn steered(mut self, patience: Duration) -> Service {
-        self.patience = Some(patience);
-        self
-    }
-
     /// Whether this handle's requests are refused while the member drains.
     pub fn is_steered(&self) -> bool {
-        self.patience.is_some()
+        self.context().patience.is_some()
     }
 
     /// Whether a quorum has responded to this member's recent probes, with or without a leader.
@@ -46,7 +35,7 @@ impl Service {
     /// Holds a steered request during an election, and fails it if the member drains. Once the
     /// replica has a request, only its timeout can show that it will not be executed.
     pub(crate) async fn require_leader(&self) -> Result<(), Error> {
-        if let Some(patience) = self.patience
+        if let Some(patience) = self.context().patience
             && self.fitness().may_drain_soon()
         {
             // Boxed, to keep the future of the usual request small.

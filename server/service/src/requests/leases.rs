@@ -5,8 +5,6 @@ use tenure_replica::Failure;
 use tenure_store::{Command, LeaseCommand, LeaseResponse, Rejection};
 use tokio::sync::oneshot;
 
-use crate::admission::client_id::ClientId;
-use crate::admission::memory_budget;
 use crate::error::Error;
 use crate::member::renewals::Renewal;
 use crate::service::{Executed, Service};
@@ -58,10 +56,10 @@ impl Service {
     ) -> Result<oneshot::Receiver<Result<KeptAlive, Failure>>, Error> {
         let permits = &self.shared.renewal_permits;
         let mut permit =
-            is_pipelined.then(|| permits.try_acquire(ClientId::current(), false)).flatten();
+            is_pipelined.then(|| permits.try_acquire(self.client_id(), false)).flatten();
         if is_pipelined && permit.is_none() {
-            let _unread = memory_budget::unread()?;
-            permit = Some(permits.acquire(ClientId::current()).await);
+            let _unread = self.context().reserve_unread()?;
+            permit = Some(permits.acquire(self.client_id()).await);
         }
         let (reply, result) = oneshot::channel();
         self.shared

@@ -26,7 +26,7 @@ impl Service {
         if let Some(mut selection) = state.select_within(&request, MAX_INLINE_READ)? {
             return Ok(selection.pairs.next());
         }
-        let permit = self.pool().read_permit().await;
+        let permit = self.pool().read_permit(self.client_id()).await;
         let state = state.clone();
         let selection = self.pool().run_read(permit, move |_| {
             let state = state;

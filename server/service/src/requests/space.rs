@@ -4,7 +4,6 @@ use bytes::Bytes;
 use tenure_store::{Access, Snapshot};
 use tenure_usage::{Entry, Query, Size, UsageTree};
 
-use crate::activity::note;
 use crate::error::Error;
 use crate::service::Service;
 
@@ -48,8 +47,8 @@ impl Service {
     /// Fails unless the caller may read all keys with the query's prefix, or if too many scans
     /// wait.
     pub async fn space(&self, query: Query) -> Result<SpaceReport, Error> {
-        note(|record| record.key = Bytes::copy_from_slice(&query.prefix));
-        let permit = self.pool().hash_permit().await;
+        self.note(|record| record.key = Bytes::copy_from_slice(&query.prefix));
+        let permit = self.pool().hash_permit(self.client_id()).await;
         let (state, _) = self.state().await?;
         self.permit_prefix(&state, &query.prefix)?;
         let includes_znodes = self.permit_znodes(&state).is_ok();

@@ -12,8 +12,6 @@ use tenure_store::{
 };
 use tokio::time::Instant;
 
-use crate::activity::note;
-use crate::admission::client_id::ClientId;
 use crate::admission::writes::{Bill, Payer, SMALL_BYTES, WritePermit};
 use crate::error::{Error, Limit};
 use crate::member::value_reader::ValueReader;
@@ -143,7 +141,7 @@ impl Service {
                 permit = Box::pin(self.check_state(write, permit)).await?;
             }
             let Checked { proposal, conditions, .. } = checked?;
-            note(|record| record.admitted = Some(permit.admitted_at()));
+            self.note(|record| record.admitted = Some(permit.admitted_at()));
             let session = renewed_session(&proposal.0);
             let waited = permit.waited();
             // The member calls this, so that a client cannot escape a debt by cancelling.
@@ -166,7 +164,7 @@ impl Service {
     /// Fails if the current users and roles deny a proposal, so that it never reaches the log.
     async fn confirm_denial(&self, proposal: &Proposal) -> Result<(), Error> {
         let state = self.read().await?.state;
-        note(|record| {
+        self.note(|record| {
             record.admitted = None;
             record.executed = None;
         });
@@ -177,7 +175,7 @@ impl Service {
     async fn admit(&self, checked: &Checked) -> Result<WritePermit, Error> {
         let bill = checked.bill.as_deref();
         let admission = async {
-            let permit = self.shared.writes.admit(ClientId::current(), checked.cost, bill);
+            let permit = self.shared.writes.admit(self.client_id(), checked.cost, bill);
             permit.await.map_err(|error| self.not_admitted(error))
         };
         let ((), permit) = tokio::try_join!(biased; self.require_leader(), admission)?;
@@ -226,7 +224,7 @@ impl Service {
             Ok(Response::Leases(LeaseResponse::Granted { id, .. })) => Some(id),
             _ => None,
         };
-        note(|record| {
+        self.note(|record| {
             record.executed = Some(Instant::now());
             record.on_written(written);
             for id in lease.into_iter().chain(session.filter(|_| written.result.is_ok())) {
@@ -246,7 +244,7 @@ impl Service {
         size_bytes: usize,
         once: Option<(Once, NonZeroU64)>,
     ) -> Result<Checked, Error> {
-        note(|record| {
+        self.note(|record| {
             record.describe(&command);
             record.received = Some(Instant::now());
             // A read for the authentication may have come first.
@@ -310,7 +308,7 @@ impl Service {
             state.unreadable_value(&proposal.0).map(|value| values.read(&value)).transpose()?;
             Ok(permit)
         };
-        self.shared.values.clone().block(verify).await
+        self.shared.values.clone().block(self.client_id(), verify).await
     }
 
     /// Returns the error for a write that was not admitted. Without a leader, no write in flight

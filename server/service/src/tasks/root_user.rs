@@ -38,7 +38,12 @@ async fn ensure_enabled(service: &Service, password: &str) -> Result<(), Error> 
     let users = service.read().await?.state.users().clone();
     let old_hash = users.user(ROOT).and_then(|root| root.password.clone());
     if users.is_enabled() {
-        if !service.shared.passwords.matches(password.to_owned(), old_hash).await? {
+        if !service
+            .shared
+            .passwords
+            .matches(service.client_id(), password.to_owned(), old_hash)
+            .await?
+        {
             tracing::warn!(
                 "root's password differs from --root-password-file, and stays as it is; update the \
                  file, or run `user passwd root`"

@@ -29,7 +29,7 @@ pub(crate) async fn run(
                 .inspect(|replica| replica.machine().map(Kv::check_invariants))
                 .await;
         }
-        let permit = service.shared.pool.hash_permit().await;
+        let permit = service.shared.pool.hash_permit(service.client_id()).await;
         let Ok((state, _)) = service.state().await else { continue };
         let damaged = service.shared.pool.run(move || {
             let _permit = permit;

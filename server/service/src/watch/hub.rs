@@ -10,9 +10,9 @@ use tenure_store::watch::{StreamId, WatchRequest, WatchResponse};
 use tenure_store::{Caller, UserRejection};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::activity::current_origin;
 use crate::admission::client_id::ClientId;
-use crate::admission::memory_budget::{self, Reservation};
+use crate::admission::memory_budget::Reservation;
+use crate::context::RequestContext;
 use crate::error::Error;
 use crate::watch::census::{Census, WatchedKeys};
 
@@ -99,35 +99,48 @@ impl Hub {
         )
     }
 
-    /// Opens a watch stream for the current client, and returns its two halves. The stream has no
-    /// watches yet. It ends if `caller` later loses the permission for one of them.
-    pub fn open(&self, caller: Option<&Caller>) -> (Requests, Responses) {
-        let responses = self.open_stream(caller);
+    /// Opens a watch stream for the client of `context`, and returns its two halves. The stream has no
+    /// watches yet. It ends if the caller later loses the permission for one of them.
+    pub fn open(&self, context: &RequestContext) -> (Requests, Responses) {
+        let responses = self.open_stream(context);
         let window = Arc::new(Semaphore::new(MAX_COMMANDS_IN_FLIGHT));
-        (Requests { stream: responses.stream, hub: self.clone(), window, permit: None }, responses)
+        (
+            Requests {
+                stream: responses.stream,
+                hub: self.clone(),
+                context: context.clone(),
+                window,
+                permit: None,
+            },
+            responses,
+        )
     }
 
-    fn open_stream(&self, caller: Option<&Caller>) -> Responses {
-        let user = if let Some(Caller::User { name, .. }) = caller { Some(&**name) } else { None };
+    fn open_stream(&self, context: &RequestContext) -> Responses {
+        let user = if let Some(Caller::User { name, .. }) = context.caller() {
+            Some(&**name)
+        } else {
+            None
+        };
         let stream = StreamId(self.next_stream.fetch_add(1, Ordering::Relaxed));
         let (outbox, queue) = mpsc::channel(OUTBOX_RESPONSES);
         let status = Arc::new(StreamStatus::default());
-        let reserved = Reservation::for_current_client();
+        let reserved = context.reservation();
         self.send(WatchCommand::Open {
             stream,
             outbox,
             status: status.clone(),
             reserved,
-            client: ClientId::current(),
-            keys: self.census.open(stream, current_origin(), user),
+            client: context.client_id(),
+            keys: self.census.open(stream, context.origin(), user),
         });
         Responses { stream, queue, status, hub: self.clone() }
     }
 
     /// Opens a stream with a fixed set of watches for the server's internal use, such as waiting
     /// for a lock.
-    pub fn watch(&self, caller: Option<&Caller>, requests: Vec<WatchRequest>) -> Responses {
-        let responses = self.open_stream(caller);
+    pub fn watch(&self, context: &RequestContext, requests: Vec<WatchRequest>) -> Responses {
+        let responses = self.open_stream(context);
         for request in requests {
             let request = StreamRequest::Create { request, authorized_at: u64::MAX };
             self.send(WatchCommand::Request { stream: responses.stream, request, permit: None });
@@ -166,6 +179,7 @@ impl Hub {
 pub struct Requests {
     stream: StreamId,
     hub: Hub,
+    context: RequestContext,
     window: Arc<Semaphore>,
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -180,8 +194,11 @@ impl Requests {
     /// the wait.
     pub async fn ready(&mut self) -> Result<(), Error> {
         if self.permit.is_none() {
-            let _unread =
-                if self.window.available_permits() > 0 { None } else { memory_budget::unread()? };
+            let _unread = if self.window.available_permits() > 0 {
+                None
+            } else {
+                self.context.reserve_unread()?
+            };
             self.permit =
                 Some(self.window.clone().acquire_owned().await.map_err(|_| Error::STOPPED)?);
         }

@@ -126,7 +126,7 @@ fn watches(server: &Server) -> String {
 /// Lists the watched paths of each session or, if `by_path`, the watching sessions of each path.
 async fn list_watches(server: &Arc<Server>, by_path: bool) -> Result<String, Error> {
     let pool = server.service.pool();
-    let permit = pool.hash_permit().await;
+    let permit = pool.hash_permit(server.service.client_id()).await;
     let mut public = PublicPaths::new(server, Port::Clients);
     let mut watchers = Vec::new();
     server.for_each_watcher(|session, paths| watchers.push((session, paths)));
@@ -149,7 +149,7 @@ async fn list_watches(server: &Arc<Server>, by_path: bool) -> Result<String, Err
 /// Returns the response to `dump`: all sessions and their ephemeral znodes, in the format that
 /// ZooKeeper's followers use.
 async fn dump(server: &Server) -> Result<String, Error> {
-    let permit = server.service.pool().read_permit().await;
+    let permit = server.service.pool().read_permit(server.service.client_id()).await;
     let tree = server.lock().processor.tree().clone();
     let mut public = PublicPaths::new(server, Port::Clients);
     let text = server.service.pool().run(move || {

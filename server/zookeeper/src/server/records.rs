@@ -9,11 +9,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_kv::Owner;
 use tenure_kv::zookeeper::{Processor, Read, Request, Response};
-use tenure_service::Service;
 use tenure_service::activity::{
-    Class, KeyWrite, Load, Origin, Protocol, Record, Recording, Verdict, time_between,
+    Class, KeyWrite, Load, Origin, Protocol, Record, Recording, SharedRecording, Verdict,
+    time_between,
 };
-use tenure_service::admission::memory_budget::{self, Client};
+use tenure_service::admission::memory_budget::Client;
+use tenure_service::{RequestContext, Service};
 use tenure_store::znodes::{Code, Op, Refusal, Session, Write};
 use tokio::time::Instant;
 
@@ -25,7 +26,7 @@ pub(super) struct Context {
     pub(super) tag: Tag,
     pub(super) arrived: Instant,
     /// The request's record; `None` for a ping, and for a read whose record is deferred.
-    pub(super) recording: Option<Recording>,
+    pub(super) recording: Option<Box<Recording>>,
     pub(super) deferred: Option<DeferredRead>,
 }
 
@@ -54,20 +55,24 @@ impl DeferredRead {
 
 /// The client of a connection, and the records that belong to no single request.
 pub(super) struct Records {
-    service: Service,
+    /// The service in the context of this connection.
+    pub(super) service: Service,
     client: Arc<Client>,
     pub(super) origin: Origin,
     session: Option<Session>,
-    handshake: Option<Recording>,
-    /// The context of the latest proposal, in which the service notes times.
-    pub(super) batch: Recording,
+    handshake: Option<Box<Recording>>,
+    /// The record of the latest proposal, in which the service notes times.
+    pub(super) batch: SharedRecording,
 }
 
 impl Records {
     /// Creates the records of a client whose certificate, if any, has the identity `login`.
-    pub(super) fn new(service: Service, client: Arc<Client>, login: Option<String>) -> Records {
+    pub(super) fn new(service: &Service, client: Arc<Client>, login: Option<String>) -> Records {
         let origin = Origin::new(client.address(), Protocol::ZooKeeper);
-        let batch = Recording::unreported(origin.clone());
+        let batch = SharedRecording::new(Recording::unreported(origin.clone()));
+        let mut context = RequestContext::new(client.clone());
+        context.recording = Some(batch.clone());
+        let service = service.with_context(context);
         let mut records =
             Records { service, client, origin, session: None, handshake: None, batch };
         if let Some(login) = login {
@@ -80,9 +85,9 @@ impl Records {
         self.origin.add_identity(login);
         self.client.add_identity(login);
         if let Some(user) = self.origin.verified_user() {
-            self.client.serve(|| memory_budget::set_user(user));
+            self.service.context_mut().set_user(user);
         }
-        self.batch.origin = self.origin.clone();
+        self.batch.lock().origin = self.origin.clone();
         self.publish_holder();
     }
 
@@ -96,8 +101,9 @@ impl Records {
         }
     }
 
-    fn begin(&self, call: &'static str, class: Class, now: Instant) -> Recording {
-        let mut recording = self.service.recorder().begin(self.origin.clone(), call, class, now);
+    fn begin(&self, call: &'static str, class: Class, now: Instant) -> Box<Recording> {
+        let mut recording =
+            Box::new(self.service.recorder().begin(self.origin.clone(), call, class, now));
         recording.owner = self.session.map(|session| Owner::Session(session.id));
         recording.result = "ConnectionLoss";
         recording
@@ -137,7 +143,7 @@ impl Records {
         frame_bytes: usize,
         login: Option<String>,
         now: Instant,
-    ) -> Option<Recording> {
+    ) -> Option<Box<Recording>> {
         let class = match decoded.tag.opcode {
             opcode::PING => return None,
             opcode::AUTH | opcode::SASL => Class::Login,
@@ -176,9 +182,10 @@ impl Records {
     }
 
     /// Notes that the connection proposes its next batch.
-    pub(super) fn on_proposed(&mut self, now: Instant) {
-        self.batch.received = Some(now);
-        self.batch.admitted = None;
+    pub(super) fn on_proposed(&self, now: Instant) {
+        let mut batch = self.batch.lock();
+        batch.received = Some(now);
+        batch.admitted = None;
     }
 
     /// Notes for the audit log whether the requests in the batch of connection `id` are `proposed`.
@@ -213,9 +220,10 @@ impl Records {
         // The request may have arrived before the end of the handshake.
         record.owner = self.session.map(|session| Owner::Session(session.id));
         record.revision = zxid;
-        if self.batch.received.is_some_and(|proposed| proposed >= record.began) {
-            record.received = self.batch.received;
-            record.admitted = self.batch.admitted;
+        let batch = self.batch.lock();
+        if batch.received.is_some_and(|proposed| proposed >= record.began) {
+            record.received = batch.received;
+            record.admitted = batch.admitted;
             record.executed = Some(now);
         }
         let metrics = &self.service.metrics().zookeeper;

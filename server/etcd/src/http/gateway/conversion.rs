@@ -60,8 +60,8 @@ impl Converter {
                 work()
             } else {
                 let permit = match direction {
-                    Direction::Request => pool.decoding_permit().await,
-                    Direction::Response => pool.read_permit().await,
+                    Direction::Request => pool.decoding_permit(reserved.client().id()).await,
+                    Direction::Response => pool.read_permit(reserved.client().id()).await,
                 };
                 let result = pool.run_read(permit, |_| work());
                 result.await.map_err(|_| ApiError::Stopped)?

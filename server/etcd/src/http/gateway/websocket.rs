@@ -168,7 +168,7 @@ async fn serve<F>(
         Box::pin(async { send(respond(Body::new(body)).await.into_body(), &mut sink).await });
     tokio::select! {
         () = receive(&mut stream, requests, &pending_bytes) => {}
-        _ = poll_fn(|cx| reserved.client().serve(|| response.as_mut().poll(cx))) => {}
+        _ = &mut response => {}
     }
     drop(response);
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, sink.close()).await;

@@ -11,8 +11,7 @@ use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::watch_create_request::FilterType;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
 use tenure_replica::Failure;
-use tenure_service::activity::{Class, Origin, current_origin};
-use tenure_service::admission::memory_budget;
+use tenure_service::activity::{Class, Origin};
 use tenure_service::watch::Requests;
 use tenure_service::{Error, Service};
 use tenure_store::watch::{WatchFilter, WatchRequest};
@@ -35,7 +34,6 @@ use crate::methods::WATCH_STREAM;
 
 /// The server of the Watch service. It encodes its responses itself, since tonic would encode each
 /// response as a whole.
-#[derive(Clone)]
 pub(crate) struct WatchServer {
     handle: Handle,
     max_request_bytes: usize,
@@ -82,11 +80,14 @@ impl WatchServer {
         if let Err(status) = self.handle.state().await {
             return Err(refuse_stream(request.into_inner(), status).await);
         }
-        let service = self.handle.for_request(&request).service;
-        let (stream, responses) = service.watches().open(service.caller());
-        let reading = serve(request, stream, self.handle.service.clone(), current_origin());
-        let reader = memory_budget::spawn(reading).abort_handle();
-        Ok(WatchStream::new(responses, self.handle.clone(), reader, is_compressed))
+        let context = self.handle.service.context();
+        let (stream, responses) = self.handle.service.watches().open(context);
+        let mut handle = self.handle.unrecorded();
+        // An open stream ends by its own rules when the member drains.
+        handle.service.context_mut().patience = None;
+        let reading = serve(request, stream, handle.clone(), context.origin());
+        let reader = context.spawn(reading).abort_handle();
+        Ok(WatchStream::new(responses, handle, reader, is_compressed))
     }
 }
 
@@ -95,10 +96,11 @@ impl WatchServer {
 async fn serve(
     request: Request<Streaming<pb::WatchRequest>>,
     mut stream: Requests,
-    service: Service,
+    handle: Handle,
     origin: Origin,
 ) {
-    let credentials = Credentials::from_request(&request);
+    let credentials = handle.credentials(request.metadata().as_ref());
+    let service = handle.service;
     let requires_leader = requires_leader(request.metadata().as_ref());
     let reading = read(request.into_inner(), &mut stream, &service, &credentials, origin);
     tokio::select! {

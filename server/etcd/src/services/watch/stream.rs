@@ -85,13 +85,12 @@ impl WatchStream {
         let next = events
             .split_off(CHUNK_BYTES)
             .map_or(Next::Response, |rest| Next::Chunk(rest, reserved));
-        let values = self.handle.service.values();
-        if values.try_load(&mut events) {
+        if self.handle.service.values().try_load(&mut events) {
             codec::put_events(&events, out);
             return next;
         }
-        let values = values.clone();
-        Next::Loading(Box::pin(async move { values.load(events).await }), Box::new(next))
+        let service = self.handle.service.clone();
+        Next::Loading(Box::pin(async move { service.load_values(events).await }), Box::new(next))
     }
 }
 

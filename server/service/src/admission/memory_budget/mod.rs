@@ -11,23 +11,23 @@
 //! thousand well-behaved clients are served if there are enough descriptors. Connections beyond a
 //! maximum number get no allowance, and count in full.
 
-mod current;
 mod registry;
 
+use std::future::poll_fn;
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tenure_net::socket::RemoteAddr;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::current::AtomicUser;
-pub use self::current::{set_user, spawn};
 use self::registry::Connected;
-use super::client_id::ClientId;
-use super::runtime_time::RuntimeTime;
+use super::client_id::{AtomicUser, ClientId, UserId};
+use super::runtime_time::{RuntimeTime, Turn};
 use crate::activity::Address;
 use crate::error::{Error, Limit};
 
@@ -60,21 +60,6 @@ const HEADER_BYTES: usize = 128;
 const _: () = assert!(CONNECTION_BYTES + REQUEST_BYTES < FREE_BYTES);
 const _: () = assert!(FREED_BYTES < RESERVED_BYTES);
 const _: () = assert!((STREAM_WINDOW_BYTES as usize) < RESERVED_BYTES);
-
-/// Reserves a flow control window ([`STREAM_WINDOW_BYTES`]) for the current client. Returns `None`
-/// if there is no current client.
-///
-/// Hold the reservation while a request stream is not being read, because the HTTP/2 library
-/// buffers what the client sends in the meantime.
-///
-/// # Errors
-///
-/// [`Error::Overloaded`] if the client may not use that much more memory.
-pub fn unread() -> Result<Option<Reservation>, Error> {
-    let reserved = Reservation::for_current_client();
-    reserved.as_ref().map_or(Ok(()), |reserved| reserved.take(STREAM_WINDOW_BYTES as usize))?;
-    Ok(reserved)
-}
 
 /// The usage of a limited resource.
 pub struct Usage {
@@ -233,6 +218,39 @@ impl Client {
         self.address
     }
 
+    /// The identity of this connection, with the user of its latest authenticated request.
+    pub fn id(&self) -> ClientId {
+        self.id_for(self.user.get())
+    }
+
+    /// Returns the identity of a request of `user` on this connection.
+    pub(crate) fn id_for(&self, user: Option<UserId>) -> ClientId {
+        ClientId { user, ..self.id }
+    }
+
+    /// Calls `poll` within the [share of the runtime](super::runtime_time) of this connection's
+    /// user or host. Otherwise returns `Pending`, and wakes the task in its `turn`.
+    #[inline]
+    pub fn poll_fairly<T>(
+        &self,
+        turn: &mut Turn,
+        context: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        let time = &self.all.runtime_time;
+        if !time.is_shared() {
+            return poll(context);
+        }
+        time.poll(self.id().tenant(), turn, context, poll)
+    }
+
+    /// Runs `task`, with each poll as in [`Self::poll_fairly`].
+    pub async fn run_fairly<T>(&self, mut task: impl Future<Output = T> + Unpin) -> T {
+        let mut turn = Turn::default();
+        poll_fn(|context| self.poll_fairly(&mut turn, context, |it| Pin::new(&mut task).poll(it)))
+            .await
+    }
+
     /// The number of bytes that are reserved for this client.
     pub fn reserved(&self) -> usize {
         *self.lock()
@@ -287,14 +305,12 @@ impl Client {
 pub struct Reservation {
     client: Arc<Client>,
     bytes: AtomicUsize,
-    /// The user of the request that the reservation is for.
-    user: AtomicUser,
 }
 
 impl Reservation {
     /// Creates an empty reservation for `client`.
     pub fn new(client: Arc<Client>) -> Reservation {
-        Reservation { client, bytes: AtomicUsize::new(0), user: AtomicUser::default() }
+        Reservation { client, bytes: AtomicUsize::new(0) }
     }
 
     /// Creates the reservation for a new request, which covers its fixed overhead and its headers.

@@ -91,7 +91,7 @@ impl Connected {
 impl Client {
     /// Records that the user `name` sends a request on this connection, and returns the user's id.
     /// Closes the connection if that user has too many.
-    pub(super) fn on_user(&self, name: &str) -> UserId {
+    pub(crate) fn on_user(&self, name: &str) -> UserId {
         let user = UserId::of(name);
         if self.user.get() == Some(user) {
             return user;
@@ -99,7 +99,7 @@ impl Client {
         self.all.runtime_time.set_shared();
         let mut connected = self.all.lock();
         let before = self.user.get();
-        self.user.set(Some(user));
+        self.user.set(user);
         let Some(entry) = connected.clients.get_mut(&self.id.connection) else { return user };
         remember(&mut entry.users, name);
         connected.uncount(before);
@@ -129,24 +129,23 @@ impl Client {
 }
 
 impl MemoryBudget {
-    /// Closes the connections from `address`, except that of the current client, and counts them.
-    pub(crate) fn disconnect(&self, address: Address) -> u64 {
-        self.close_if(|Entry { client, .. }| {
+    /// Closes the connections from `address`, except that of the client `own`, and counts them.
+    pub(crate) fn disconnect(&self, address: Address, own: ClientId) -> u64 {
+        self.close_if(own, |Entry { client, .. }| {
             [client.address, client.address.host()].contains(&address)
         })
     }
 
     /// Closes the connections of the user `name` like [`Self::disconnect`]. A connection that other
     /// users share stays open.
-    pub(crate) fn disconnect_user(&self, name: &str) -> u64 {
-        self.close_if(|entry| entry.belongs_to(name))
+    pub(crate) fn disconnect_user(&self, name: &str, own: ClientId) -> u64 {
+        self.close_if(own, |entry| entry.belongs_to(name))
     }
 
-    fn close_if(&self, is_selected: impl Fn(&Entry) -> bool) -> u64 {
-        let own = ClientId::current().connection;
+    fn close_if(&self, own: ClientId, is_selected: impl Fn(&Entry) -> bool) -> u64 {
         let mut closed = 0;
         for (&number, entry) in &self.lock().clients {
-            if number != own && is_selected(entry) {
+            if number != own.connection && is_selected(entry) {
                 entry.client.disconnected.notify_one();
                 closed += 1;
             }

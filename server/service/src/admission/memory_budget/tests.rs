@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::task::{Context, Waker};
 
 use super::*;
-use crate::admission::client_id::UserId;
+use crate::RequestContext;
 
 const MIB: usize = 1 << 20;
 const MAX_BYTES: usize = 512 * MIB;
@@ -56,13 +56,15 @@ fn many_small_hosts_are_evicted_before_one_modest_user() {
     for noisy_user in [Some("noisy"), None] {
         let all = Arc::new(MemoryBudget::new(0));
         let quiet = all.connect(Some([10, 0, 0, 1].into()));
-        quiet.0.serve(|| set_user("quiet"));
+        quiet.0.on_user("quiet");
         let _of_quiet = hold(&quiet.0, 3);
         let noisy: Vec<_> =
             (0..80).map(|host| all.connect(Some([10, 0, 1, host].into()))).collect();
         let mut held = Vec::new();
         for connection in &noisy {
-            connection.0.serve(|| noisy_user.map(set_user));
+            if let Some(user) = noisy_user {
+                connection.0.on_user(user);
+            }
             held.push(hold(&connection.0, 1));
         }
         assert!(noisy.iter().any(|connection| evicted(&connection.0)));
@@ -82,23 +84,23 @@ fn a_user_is_disconnected_by_name_or_at_its_limit_but_a_shared_connection_is_not
     let connect = |users: &[&str]| {
         let connection = all.connect(None);
         for user in users {
-            connection.0.serve(|| set_user(user));
+            connection.0.on_user(user);
         }
         connection
     };
     let connections = [&["ann"][..], &["bob", "ann"], &["bob"], &["ann"]].map(connect);
     assert_eq!(connections.each_ref().map(is_disconnected), [false, false, false, true]);
-    assert_eq!(all.disconnect_user("ann"), 2);
+    assert_eq!(all.disconnect_user("ann", ClientId::default()), 2);
     assert_eq!(connections.each_ref().map(is_disconnected), [true, false, false, true]);
 }
 
 #[test]
 fn each_request_of_a_connection_keeps_its_own_user() {
     let client = client(&Arc::new(MemoryBudget::new(MAX_BYTES)), 1);
-    let requests = [(); 3].map(|()| Reservation::new(client.clone()));
-    requests[0].serve(|| set_user("ann"));
-    requests[1].serve(|| set_user("bob"));
-    let users = requests.each_ref().map(|request| request.serve(ClientId::current).user);
+    let mut requests = [(); 3].map(|()| RequestContext::new(client.clone()));
+    requests[0].set_user("ann");
+    requests[1].set_user("bob");
+    let users = requests.each_ref().map(|request| request.client_id().user);
     assert_eq!(users, [Some(UserId::of("ann")), Some(UserId::of("bob")), None]);
 }
 

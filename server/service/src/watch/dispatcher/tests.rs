@@ -7,6 +7,7 @@ use tenure_store::watch::{WatchFilter, WatchRequest};
 use tenure_store::{Caller, Command, Permission, Proof, PutRequest, Store, UserCommand};
 
 use super::*;
+use crate::RequestContext;
 use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::memory_budget::tests::client;
 
@@ -29,7 +30,7 @@ async fn the_third_progress_request_is_followed_by_eager_notifications_for_a_sec
         &mut tasks,
     );
     tokio::spawn(dispatcher.run());
-    let (mut requests, mut responses) = hub.open(None);
+    let (mut requests, mut responses) = hub.open(&RequestContext::default());
     for progress_notify in [false, true] {
         requests.ready().await.expect("it is open");
         requests.create(
@@ -76,7 +77,7 @@ async fn synced_watches_receive_events_that_are_compacted_immediately() {
     );
     dispatcher.spawn(&Host::default(), ends).expect("a thread");
     let request = WatchRequest { key: "k".into(), ..WatchRequest::default() };
-    let mut responses = hub.watch(None, vec![request; WATCHES]);
+    let mut responses = hub.watch(&RequestContext::default(), vec![request; WATCHES]);
     for _ in 0..WATCHES {
         assert_eq!(responses.next().await.expect("a response").body, WatchBody::Created);
     }
@@ -144,9 +145,9 @@ async fn watches_that_receive_nothing_do_not_delay_the_events_of_another_client(
         );
         let clients = Arc::new(MemoryBudget::new(512 << 20));
         let noisy = vec![WatchRequest { key: "noisy".into(), ..request }; 5000];
-        let mut noisy = client(&clients, 1).serve(|| hub.watch(None, noisy));
+        let mut noisy = hub.watch(&RequestContext::new(client(&clients, 1)), noisy);
         let quiet = vec![WatchRequest { key: "quiet".into(), ..WatchRequest::default() }];
-        let mut quiet = client(&clients, 2).serve(|| hub.watch(None, quiet));
+        let mut quiet = hub.watch(&RequestContext::new(client(&clients, 2)), quiet);
         let confirmed = async {
             for _ in 0..5000 {
                 noisy.next().await.expect("a confirmation");
@@ -205,7 +206,9 @@ async fn a_stream_ends_when_its_user_loses_the_permission_or_is_disconnected() {
     tokio::spawn(dispatcher.run());
     let mut streams = ["ann", "bob", "eve"].map(|name| {
         let caller = Caller::User { name: name.into(), proof: Proof::Certificate };
-        hub.watch(Some(&caller), vec![WatchRequest { key: "k".into(), ..WatchRequest::default() }])
+        let mut context = RequestContext::default();
+        context.set_caller(Some(caller));
+        hub.watch(&context, vec![WatchRequest { key: "k".into(), ..WatchRequest::default() }])
     });
     for stream in &mut streams {
         assert_eq!(stream.next().await.expect("a response").body, WatchBody::Created);
@@ -246,7 +249,7 @@ async fn a_panic_of_the_delivery_task_is_reported() {
     let (dispatcher, hub, _slot) =
         Dispatcher::new(changes, no_users(), long, stopping.subscribe(), gauges, &mut tasks);
     tokio::spawn(dispatcher.run());
-    let (mut requests, mut responses) = hub.open(None);
+    let (mut requests, mut responses) = hub.open(&RequestContext::default());
     let mut response = std::pin::pin!(responses.next());
     let waker = Waker::from(Arc::new(Panicking));
     assert!(response.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());

@@ -200,7 +200,7 @@ async fn list(
     name: &'static str,
 ) -> Result<String, Error> {
     let pool = server.service.pool();
-    let permit = pool.hash_permit().await;
+    let permit = pool.hash_permit(server.service.client_id()).await;
     let tree = server.lock().processor.tree().clone();
     let mut public = PublicPaths::new(server, Port::Admin);
     let mut watchers = Vec::new();

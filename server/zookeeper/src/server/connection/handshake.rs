@@ -60,7 +60,7 @@ impl Connection {
         }
         drop(state);
         let third = Duration::from_millis((connect.timeout_ms / 3).into());
-        let proposal = propose(self.server.service.clone(), command, None);
+        let proposal = propose(self.records.service.clone(), command, None);
         let proposal = timeout(third.max(MIN_HANDSHAKE_TIMEOUT), proposal);
         self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
         Ok(false)

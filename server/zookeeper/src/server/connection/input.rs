@@ -19,7 +19,7 @@ const MAX_RESERVED_REQUESTS: usize = 1024;
 /// A request that was just decoded.
 pub(super) struct Arrival {
     pub(super) decoded: request::Decoded,
-    pub(super) recording: Option<Recording>,
+    pub(super) recording: Option<Box<Recording>>,
     pub(super) deferred: Option<DeferredRead>,
     /// The client's identities, if the request has changed them.
     pub(super) identities: Option<Arc<[Identity]>>,

@@ -81,12 +81,12 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted, purpose: Purp
             auth.purpose = purpose;
             let mut connection =
                 Connection::new(server, remote, auth, Reservation::new(client.clone()), input);
-            let mut run = std::pin::pin!(async {
+            let run = std::pin::pin!(async {
                 let result = connection.run(&handshake, &mut stream).await;
                 connection.close().await;
                 result
             });
-            client.run_fairly(poll_fn(|context| client.serve(|| run.as_mut().poll(context)))).await
+            client.run_fairly(run).await
         }
         Ok(result) => result.map(drop),
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
@@ -184,8 +184,7 @@ impl Connection {
         memory: Reservation,
         input: BytesMut,
     ) -> Connection {
-        let records =
-            Records::new(server.service.clone(), memory.client().clone(), auth.take_login());
+        let records = Records::new(&server.service, memory.client().clone(), auth.take_login());
         let (ready, received, sent, latency_us, last, outputs, out) = Default::default();
         let peer = Peer {
             remote,
@@ -272,12 +271,12 @@ impl Connection {
             let deadline =
                 if let Stage::Closed(deadline) = self.stage { Some(deadline) } else { None };
             let poll_at = usage.poll_at.map(|at| self.server.started + Duration::from_micros(at.0));
-            let Connection { proposal, out, sent_bytes, input, ready, records, .. } = self;
+            let Connection { proposal, out, sent_bytes, input, ready, .. } = self;
             tokio::select! {
                 biased;
                 result = poll_fn(|context| {
                     let proposal = proposal.as_mut().expect("there is one");
-                    records.batch.enter(|| proposal.as_mut().poll(context))
+                    proposal.as_mut().poll(context)
                 }), if proposal.is_some() => {
                     self.proposal = None;
                     if let Err(error) = result {
@@ -367,7 +366,7 @@ impl Connection {
         if let Some((command, _)) = command {
             self.records.on_proposed(now);
             // The previous proposal can be dropped: the processor has already received its outcome.
-            self.proposal = Some(Box::pin(propose(self.server.service.clone(), command, payer)));
+            self.proposal = Some(Box::pin(propose(self.records.service.clone(), command, payer)));
             self.server.proposed.notify_one();
         }
         if usage.is_closed && !matches!(self.stage, Stage::Closed(_)) {

@@ -85,15 +85,15 @@ impl Connection {
     /// A write without a result may have been executed, and so always gets a full line. A client
     /// without any permission could otherwise fill the log, by disconnecting after each write.
     pub(super) async fn await_audited_writes(&mut self) {
-        if self.records.batch.admitted.is_none() {
+        if self.records.batch.lock().admitted.is_none() {
             return;
         }
-        let Connection { server, id, proposal, records, ready, .. } = self;
+        let Connection { server, id, proposal, ready, .. } = self;
         let is_audited = |it: &mut Context| it.recording.as_ref().is_some_and(|it| it.has_command);
         while server.lock().processor.tags_in_flight(*id).any(is_audited) {
             match proposal.take() {
                 Some(proposal) => {
-                    if records.batch.scope(proposal).await.is_err() {
+                    if proposal.await.is_err() {
                         return;
                     }
                 }
@@ -104,7 +104,7 @@ impl Connection {
 
     /// Cancels the proposal. If it still waits for its admission, its requests are never executed.
     pub(super) fn withdraw_proposal(&mut self) {
-        if self.proposal.take().is_some() && self.records.batch.admitted.is_none() {
+        if self.proposal.take().is_some() && self.records.batch.lock().admitted.is_none() {
             self.records.mark_batch(&mut self.server.lock().processor, self.id, None);
         }
     }
@@ -184,7 +184,7 @@ impl Connection {
     async fn encode_large(&mut self, mut encoder: Encoder) -> Result<(), Error> {
         let pool = self.server.service.pool();
         let mut out = std::mem::take(&mut self.out);
-        let permit = pool.read_permit().await;
+        let permit = pool.read_permit(self.records.service.client_id()).await;
         let job = pool.run_read(permit, move |_| {
             let unfinished = (!encoder.put_short(&mut out)).then(|| {
                 encoder.put_start(&mut out);
