@@ -16,7 +16,7 @@ use crate::application::Application;
 use crate::connection::{Connector, Fallible, Snapshot, execute, exists, strings, with_io_error};
 use crate::dump::{self, dump};
 use crate::maintenance::{self, WalLimit};
-use crate::writer::{Functions, Writer};
+use crate::writer::{Functions, WriteConnection, Writer};
 use crate::{checksums, hash};
 
 /// The number of repeated commands from which a transaction ends. So a command that rolls it back
@@ -30,7 +30,7 @@ const CREATE_RECEIPTS: &str =
 /// [`Member::start`](tenure_runtime::Member::start).
 pub struct Sqlite<A: Application> {
     pub(crate) connector: Arc<Connector>,
-    writer: Writer,
+    writer: WriteConnection,
     /// Whether a transaction has failed, so that the writer must be replaced before the next one.
     has_failed: bool,
     /// The state hash after the last commit.
@@ -64,13 +64,16 @@ impl<A: Application> Sqlite<A> {
             enable_wal(&connection)?;
             create::<A>(&connector)?;
         }
-        let mut writer = Writer::new(connection, connector.clone())?;
+        let mut connection = WriteConnection::new(connection, connector.clone())?;
+        let mut writer = connection.writer()?;
         let mut timers = Timers::default();
         timers.replace(writer.timers::<A>(timers.limit())?);
+        let hash = writer.hash();
+        drop(writer);
         Ok(Sqlite {
             connector,
-            hash: writer.hash(),
-            writer,
+            hash,
+            writer: connection,
             has_failed: false,
             timers,
             wal_limit: WalLimit::new(),
@@ -118,24 +121,25 @@ impl<A: Application> Sqlite<A> {
 
     fn commit(&mut self, batch: Batch<'_, Self>) -> Fallible<()> {
         self.prepare_for_writes()?;
-        self.writer.begin()?;
+        let mut writer = self.writer.writer()?;
+        writer.begin()?;
         let receipt = batch.apply(&mut Open::<A> {
-            writer: RefCell::new(&mut self.writer),
+            writer: RefCell::new(&mut writer),
             timers: &mut self.timers,
             applied: Vec::new(),
             repeated: 0,
         })?;
-        let connection = &self.writer.connection;
+        let connection = writer.connection;
         let row = (receipt.number.cast_signed(), &receipt.bytes);
         execute(connection, "INSERT INTO tenure_receipt VALUES (?, ?)", row)?;
         let oldest = [receipt.oldest_needed.cast_signed()];
         execute(connection, "DELETE FROM tenure_receipt WHERE number < ?", oldest)?;
-        self.writer.commit()?;
-        self.hash = self.writer.hash();
-        self.timers.replace(self.writer.timers::<A>(self.timers.limit())?);
+        writer.commit()?;
+        self.hash = writer.hash();
+        self.timers.replace(writer.timers::<A>(self.timers.limit())?);
         // Waiting for the copy of a large database would be in vain.
         if Arc::strong_count(&self.views) == 1 {
-            self.wal_limit.enforce(&self.connector, &self.writer.connection)?;
+            self.wal_limit.enforce(&self.connector, connection)?;
         }
         Ok(())
     }
@@ -251,8 +255,8 @@ impl<A: Application> fmt::Debug for Sqlite<A> {
 }
 
 /// The open transaction of a batch.
-struct Open<'a, A: Application> {
-    writer: RefCell<&'a mut Writer>,
+struct Open<'a, 'c, A: Application> {
+    writer: RefCell<&'a mut Writer<'c>>,
     timers: &'a mut Timers<A::Command>,
     /// The commands that have succeeded, in case a later one rolls the transaction back.
     applied: Vec<(Context, A::Command)>,
@@ -260,7 +264,7 @@ struct Open<'a, A: Application> {
     repeated: usize,
 }
 
-impl<A: Application> Open<'_, A> {
+impl<A: Application> Open<'_, '_, A> {
     /// Applies the earlier commands of the batch again. Their outputs and events are known.
     fn repeat(&mut self) -> Fallible<()> {
         for (context, command) in &self.applied {
@@ -277,7 +281,7 @@ impl<A: Application> Open<'_, A> {
     }
 }
 
-impl<A: Application> Transaction<Sqlite<A>> for Open<'_, A> {
+impl<A: Application> Transaction<Sqlite<A>> for Open<'_, '_, A> {
     fn apply(
         &mut self,
         context: &mut Context<A::Event>,

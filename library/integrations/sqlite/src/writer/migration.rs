@@ -5,11 +5,11 @@ use rusqlite::config::DbConfig;
 use tenure_runtime::Context;
 
 use super::guard::{Observed, Scope};
-use super::{RELEASE, ROLLBACK_TO, SAVEPOINT, Writer};
+use super::{ROLLBACK_TO, Writer};
 use crate::application::Application;
 use crate::connection::{Fallible, execute};
 
-impl Writer {
+impl Writer<'_> {
     /// Migrates the database to the feature level of `context`. After an error, the writer must
     /// not be used again.
     pub(crate) fn migrate<A: Application>(
@@ -17,11 +17,11 @@ impl Writer {
         context: &mut Context<A::Event>,
     ) -> Fallible<()> {
         self.enter_level(context)?;
-        self.has_changed_schema = true;
-        self.tracker.stop(&self.connection)?;
+        self.state.has_changed_schema = true;
+        self.state.tracker.stop(self.connection)?;
         let mut observed = self.attempt::<A>(context, true)?;
         if observed.needs_no_foreign_keys {
-            let connection = &self.connection;
+            let connection = self.connection;
             context.take_events();
             // Imported data may have violations already, which the migration need not repair.
             let before = count_violations(connection)?;
@@ -37,20 +37,17 @@ impl Writer {
 
     /// Runs the migration once. It is undone if it turns out to need no foreign keys.
     fn attempt<A: Application>(
-        &self,
+        &mut self,
         context: &mut Context<A::Event>,
         has_foreign_keys: bool,
     ) -> Fallible<Observed> {
-        let connection = &self.connection;
-        execute(connection, SAVEPOINT, [])?;
+        let connection = self.connection;
+        self.begin_entry(context)?;
         // A cached statement has passed the rules of another scope.
         connection.flush_prepared_statement_cache();
-        let mut scope = Scope::Lenient;
-        if let Some(strict) = &self.strict {
-            strict.begin(connection, context)?;
-            scope = Scope::Migration { has_foreign_keys };
-        }
-        let (result, observed) = self.guard.run(scope, || A::on_upgrade(connection, context));
+        let is_strict = self.state.strict.is_some();
+        let scope = if is_strict { Scope::Migration { has_foreign_keys } } else { Scope::Lenient };
+        let (result, observed) = self.state.guard.run(scope, || A::on_upgrade(connection, context));
         if observed.needs_no_foreign_keys && !observed.has_rolled_back {
             execute(connection, ROLLBACK_TO, [])?;
         } else {
@@ -61,7 +58,7 @@ impl Writer {
                 return Err(error.into());
             }
         }
-        execute(connection, RELEASE, [])?;
+        self.release.execute([])?;
         Ok(observed)
     }
 }

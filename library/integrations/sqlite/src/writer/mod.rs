@@ -11,7 +11,7 @@ mod strict;
 
 use std::sync::Arc;
 
-use rusqlite::{Connection, ErrorCode};
+use rusqlite::{CachedStatement, Connection, ErrorCode};
 use tenure_adapter::Deadline;
 use tenure_runtime::Context;
 use xxhash_rust::xxh3::xxh3_64;
@@ -37,10 +37,26 @@ const ROLLBACK: &str = "ROLLBACK -- tenure";
 const SAVEPOINT: &str = "SAVEPOINT tenure_command";
 const ROLLBACK_TO: &str = "ROLLBACK TO tenure_command";
 const RELEASE: &str = "RELEASE tenure_command";
+/// Sets `changes()` to 0. A temporary table would add a second database to each later savepoint.
+const RESET_CHANGES: &str = "DELETE FROM main.tenure_rejections WHERE 0";
 
 /// The writing connection, with its hooks and the state hash.
-pub(crate) struct Writer {
+pub(crate) struct WriteConnection {
     pub(crate) connection: Connection,
+    state: State,
+}
+
+/// The use of a [`WriteConnection`] for one batch.
+pub(crate) struct Writer<'a> {
+    pub(crate) connection: &'a Connection,
+    state: &'a mut State,
+    /// The statements around each command. To find them in the cache costs as much as to run them.
+    savepoint: CachedStatement<'a>,
+    release: CachedStatement<'a>,
+    reset_changes: Option<CachedStatement<'a>>,
+}
+
+struct State {
     guard: Guard,
     tracker: Tracker,
     /// `None` until the first entry at [`STRICT_LEVEL`].
@@ -71,66 +87,83 @@ pub(crate) struct Applied<A: Application> {
     pub(crate) has_lost_batch: bool,
 }
 
-impl Writer {
+impl WriteConnection {
     /// Takes over a connection, and reads all rows. Writes nothing to the database.
-    pub(crate) fn new(mut connection: Connection, connector: Arc<Connector>) -> Fallible<Writer> {
+    pub(crate) fn new(
+        mut connection: Connection,
+        connector: Arc<Connector>,
+    ) -> Fallible<WriteConnection> {
         Strict::create_tables(&connection)?;
         let sums = Sums { rows: 0, rejections: hash::rejections(&connection)? };
         let tracker = Tracker::new(&mut connection, connector)?;
-        let mut writer = Writer {
+        let state = State {
             guard: Guard::install(&mut connection, tracker.observer())?,
             tracker,
-            connection,
             strict: None,
             sums,
             committed: sums,
             has_triggers: false,
             has_changed_schema: false,
         };
+        let mut opened = WriteConnection { connection, state };
+        let mut writer = opened.writer()?;
         writer.read_schema()?;
         writer.update_hash()?;
-        writer.committed = writer.sums;
-        writer.tracker.on_commit();
-        Ok(writer)
+        writer.on_commit();
+        drop(writer);
+        Ok(opened)
     }
 
+    pub(crate) fn writer(&mut self) -> rusqlite::Result<Writer<'_>> {
+        let WriteConnection { connection, state } = self;
+        let savepoint = connection.prepare_cached(SAVEPOINT)?;
+        let release = connection.prepare_cached(RELEASE)?;
+        Ok(Writer { connection, state, savepoint, release, reset_changes: None })
+    }
+
+    /// Undoes the open transaction, if there is one. The connection is then only good for reading.
+    pub(crate) fn abandon(&mut self) {
+        self.state.guard.state().scope = Scope::Adapter;
+        // This fails if SQLite has rolled back by itself.
+        let _ = execute(&self.connection, ROLLBACK, []);
+    }
+}
+
+impl Writer<'_> {
     pub(crate) fn begin(&mut self) -> rusqlite::Result<()> {
-        self.has_changed_schema = false;
-        execute(&self.connection, BEGIN_WRITE, [])
+        self.state.has_changed_schema = false;
+        execute(self.connection, BEGIN_WRITE, [])
     }
 
     pub(crate) fn commit(&mut self) -> Fallible<()> {
         self.update_hash()?;
-        if let Some(sum) = self.sums.rejections
-            && self.sums.rejections != self.committed.rejections
+        if let Some(sum) = self.state.sums.rejections
+            && self.state.sums.rejections != self.state.committed.rejections
         {
             let update = format!("UPDATE {REJECTIONS} SET hash = ?");
-            execute(&self.connection, &update, [sum.cast_signed()])?;
+            execute(self.connection, &update, [sum.cast_signed()])?;
         }
-        execute(&self.connection, COMMIT, [])?;
-        self.committed = self.sums;
-        self.tracker.on_commit();
+        execute(self.connection, COMMIT, [])?;
+        self.on_commit();
         Ok(())
     }
 
-    /// Undoes the open transaction, if there is one. The writer is then only good for reading.
-    pub(crate) fn abandon(&mut self) {
-        self.guard.state().scope = Scope::Adapter;
-        // This fails if SQLite has rolled back by itself.
-        let _ = execute(&self.connection, ROLLBACK, []);
+    fn on_commit(&mut self) {
+        self.state.committed = self.state.sums;
+        self.state.tracker.on_commit();
     }
 
     /// Brings the state hash up to date with the open transaction.
     pub(crate) fn update_hash(&mut self) -> Fallible<()> {
-        self.sums.rows = self.tracker.hash(&self.connection)?;
+        self.state.sums.rows = self.state.tracker.hash(self.connection)?;
         Ok(())
     }
 
     /// The state hash as of [`Self::update_hash`]. Version 0.2 may compute a wrong one if there are
     /// triggers, so until all members have left that version, there is then nothing to compare.
     pub(crate) fn hash(&self) -> Option<u64> {
-        let Sums { rows, rejections } = self.sums;
-        let is_reliable = rejections.is_some() || !self.has_triggers;
+        let Sums { rows, rejections } = self.state.sums;
+        let is_reliable = rejections.is_some() || !self.state.has_triggers;
         is_reliable.then(|| rows.wrapping_add(rejections.unwrap_or(0)))
     }
 
@@ -141,16 +174,13 @@ impl Writer {
         command: &A::Command,
     ) -> Fallible<Applied<A>> {
         self.enter_level(context)?;
-        let connection = &self.connection;
-        execute(connection, SAVEPOINT, [])?;
-        if let Some(strict) = &self.strict {
-            strict.begin(connection, context)?;
-        }
+        let connection = self.connection;
+        self.begin_entry(context)?;
         let call = || A::apply(connection, context, command);
-        let (result, observed) = self.guard.run(self.scope(), call);
+        let (result, observed) = self.state.guard.run(self.scope(), call);
         let output = match result {
             // The rest of such a command may have run differently on each member.
-            _ if observed.exhausts_rowids && self.strict.is_some() => {
+            _ if observed.exhausts_rowids && self.state.strict.is_some() => {
                 Err(DataError::OutOfRange.into())
             }
             _ if observed.has_rolled_back => {
@@ -163,7 +193,8 @@ impl Writer {
         if output.is_err() {
             context.take_events();
             let term = xxh3_64(&context.index.0.to_le_bytes());
-            self.sums.rejections = self.sums.rejections.map(|sum| sum.wrapping_add(term));
+            self.state.sums.rejections =
+                self.state.sums.rejections.map(|sum| sum.wrapping_add(term));
         }
         if observed.has_rolled_back {
             self.begin_again(&observed)?;
@@ -171,7 +202,7 @@ impl Writer {
             if output.is_err() {
                 execute(connection, ROLLBACK_TO, [])?;
             }
-            execute(connection, RELEASE, [])?;
+            self.release.execute([])?;
             self.clean_up(&observed)?;
         }
         Ok(Applied { output, has_lost_batch: observed.has_rolled_back })
@@ -183,9 +214,10 @@ impl Writer {
         &mut self,
         limit: usize,
     ) -> Fallible<Result<Earliest<A>, String>> {
-        let connection = &self.connection;
+        let connection = self.connection;
         execute(connection, BEGIN_READ, [])?;
-        let (timers, observed) = self.guard.run(self.scope(), || A::timers(connection, limit));
+        let (timers, observed) =
+            self.state.guard.run(self.scope(), || A::timers(connection, limit));
         if !connection.is_autocommit() {
             execute(connection, ROLLBACK, [])?;
         }
@@ -196,8 +228,23 @@ impl Writer {
         })
     }
 
+    /// Begins the savepoint of an entry, and then resets what the previous entry has left.
+    fn begin_entry<E>(&mut self, context: &Context<E>) -> Fallible<()> {
+        self.savepoint.execute([])?;
+        let Some(strict) = &self.state.strict else { return Ok(()) };
+        strict.begin(self.connection, context)?;
+        if self.connection.changes() != 0 {
+            let reset = match &mut self.reset_changes {
+                Some(reset) => reset,
+                none => none.insert(self.connection.prepare_cached(RESET_CHANGES)?),
+            };
+            reset.execute([])?;
+        }
+        Ok(())
+    }
+
     fn scope(&self) -> Scope {
-        if self.strict.is_some() { Scope::Command } else { Scope::Lenient }
+        if self.state.strict.is_some() { Scope::Command } else { Scope::Lenient }
     }
 
     /// Puts the rules of the entry's library level in force.
@@ -205,14 +252,14 @@ impl Writer {
         if context.library_level < STRICT_LEVEL {
             return Ok(());
         }
-        if self.strict.is_none() {
-            let mut strict = Strict::install(&self.connection)?;
-            strict.read_schema(&self.connection, &self.guard)?;
-            self.strict = Some(strict);
+        if self.state.strict.is_none() {
+            let mut strict = Strict::install(self.connection)?;
+            strict.read_schema(self.connection, &self.state.guard)?;
+            self.state.strict = Some(strict);
             self.connection.flush_prepared_statement_cache();
         }
-        if self.sums.rejections.is_none() {
-            self.sums.rejections = Some(0);
+        if self.state.sums.rejections.is_none() {
+            self.state.sums.rejections = Some(0);
             self.create_rejections()?;
         }
         Ok(())
@@ -222,7 +269,7 @@ impl Writer {
         let create =
             format!("CREATE TABLE {REJECTIONS} (hash); INSERT INTO {REJECTIONS} VALUES (0)");
         self.connection.execute_batch(&create)?;
-        self.has_changed_schema = true;
+        self.state.has_changed_schema = true;
         self.read_schema()
     }
 
@@ -234,7 +281,7 @@ impl Writer {
             Some(why) if is_denied => DataError::invalid(why),
             _ => DataError::of(&error).ok_or(error)?,
         };
-        Ok(error.at_level(self.strict.is_some()))
+        Ok(error.at_level(self.state.strict.is_some()))
     }
 
     /// Returns the rejection of a command that has rolled back the transaction. Whatever it has
@@ -256,24 +303,24 @@ impl Writer {
 
     /// Returns the reason to reject an entry that the application has completed without an error.
     fn objection(&self, observed: &Observed) -> Fallible<Option<DataError>> {
-        match &self.strict {
+        match &self.state.strict {
             _ if observed.has_rolled_back => Ok(Some(DataError::invalid(GONE_ON))),
             Some(_) if observed.exhausts_rowids => Ok(Some(DataError::OutOfRange)),
-            Some(strict) => strict.check(&self.connection, observed),
+            Some(strict) => strict.check(self.connection, observed),
             None => Ok(None),
         }
     }
 
     /// Follows what a call of the application has done to the connection and the schema.
     fn clean_up(&mut self, observed: &Observed) -> Fallible<()> {
-        if let Some(strict) = &self.strict {
-            strict.end(&self.connection, &self.guard, observed)?;
+        if let Some(strict) = &self.state.strict {
+            strict.end(self.connection, &self.state.guard, observed)?;
         }
         if observed.changes_schema || observed.changes_statistics || observed.sets_pragma {
             // The guard sees a statement only when it is prepared.
             self.connection.flush_prepared_statement_cache();
         }
-        self.has_changed_schema |= observed.changes_schema || observed.changes_statistics;
+        self.state.has_changed_schema |= observed.changes_schema || observed.changes_statistics;
         if observed.changes_schema {
             self.read_schema()?;
         }
@@ -283,18 +330,18 @@ impl Writer {
     /// Begins the transaction again after `OR ROLLBACK` or `RAISE(ROLLBACK)` has undone it.
     fn begin_again(&mut self, observed: &Observed) -> Fallible<()> {
         if !self.connection.is_autocommit() {
-            execute(&self.connection, ROLLBACK, [])?;
+            execute(self.connection, ROLLBACK, [])?;
         }
-        execute(&self.connection, BEGIN_WRITE, [])?;
-        self.tracker.on_rollback();
-        if self.committed.rejections.is_none() && self.sums.rejections.is_some() {
+        execute(self.connection, BEGIN_WRITE, [])?;
+        self.state.tracker.on_rollback();
+        if self.state.committed.rejections.is_none() && self.state.sums.rejections.is_some() {
             self.create_rejections()?;
         }
-        if let Some(strict) = &mut self.strict {
-            strict.read_schema(&self.connection, &self.guard)?;
+        if let Some(strict) = &mut self.state.strict {
+            strict.read_schema(self.connection, &self.state.guard)?;
         }
         // An earlier command may have changed the statistics, which a rollback leaves in memory.
-        let changes_schema = self.has_changed_schema || observed.changes_schema;
+        let changes_schema = self.state.has_changed_schema || observed.changes_schema;
         let changes_statistics = changes_schema || observed.changes_statistics;
         let sets_pragma = observed.sets_pragma;
         self.clean_up(&Observed {
@@ -307,15 +354,15 @@ impl Writer {
 
     fn read_schema(&mut self) -> Fallible<()> {
         let triggers = "SELECT 1 FROM sqlite_schema WHERE type = 'trigger'";
-        self.has_triggers = exists(&self.connection, triggers)?;
-        if let Some(strict) = &mut self.strict {
-            strict.read_schema(&self.connection, &self.guard)?;
+        self.state.has_triggers = exists(self.connection, triggers)?;
+        if let Some(strict) = &mut self.state.strict {
+            strict.read_schema(self.connection, &self.state.guard)?;
         }
-        self.tracker.restart(&self.connection)
+        self.state.tracker.restart(self.connection)
     }
 }
 
-impl Drop for Writer {
+impl Drop for WriteConnection {
     /// A panic leaves the transaction open. If closing the connection rolled it back, SQLite would
     /// call a hook that rusqlite has freed by then.
     fn drop(&mut self) {

@@ -85,10 +85,6 @@ impl Strict {
         if connection.last_insert_rowid() != 0 {
             execute(connection, "REPLACE INTO temp.tenure_reset (rowid) VALUES (0)", [])?;
         }
-        if connection.changes() != 0 {
-            // A temporary table would add a second database to each later savepoint.
-            execute(connection, "DELETE FROM main.tenure_rejections WHERE 0", [])?;
-        }
         Ok(())
     }
 
