@@ -1,7 +1,7 @@
 //! Decides when each write is proposed. This is a value without clock, task or lock.
 //!
 //! A write first waits for its [rates](super::rates), and then in a fair queue for a share of the
-//! [window](super::window). The inputs are arrivals, cancellations, completions and the time. After
+//! [window](super::window), or for its turn among the [long writes](super::long_writes). The inputs are arrivals, cancellations, completions and the time. After
 //! each, the caller must take all [decisions](Controller::poll).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,7 @@ use tenure_store::{Cost, Work};
 use tokio::time::{Duration, Instant};
 
 use super::bill::{Bill, RateTable};
+use super::long_writes::{LONG_BYTES, LongWrites};
 use super::rates::{Payment, Rates, Wait};
 use super::window::{Window, share_bytes};
 use crate::admission::client_id::ClientId;
@@ -31,6 +32,7 @@ pub(super) struct WriteId(u64);
 pub(super) struct Write {
     client: ClientId,
     estimate: Cost,
+    share_bytes: usize,
     payment: Option<Box<Payment>>,
 }
 
@@ -52,13 +54,15 @@ pub(super) enum Outcome {
     Unknown,
 }
 
-/// The parts of a write's latency that are not spent in the network's queues.
+/// The member's measurements when a write completes.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Unqueued {
+pub(super) struct Measured {
     /// The latency that distance and disks explain.
     pub(super) base: Duration,
     /// The time for which the write has waited for this member's disk or state machine.
     pub(super) local: Duration,
+    /// The index of the last applied entry.
+    pub(super) applied: u64,
 }
 
 struct Waiting {
@@ -78,6 +82,7 @@ pub(super) struct Controller {
     rates: Rates,
     window: Window,
     slots: Slots<WriteId>,
+    long: LongWrites,
     waiting: BTreeMap<WriteId, Waiting>,
     expiries: BTreeSet<(Instant, WriteId)>,
     last_id: WriteId,
@@ -89,11 +94,16 @@ pub(super) struct Controller {
 impl Write {
     pub(super) fn new(client: ClientId, estimate: Cost, bill: Option<&Bill>) -> Write {
         let payment = bill.and_then(|bill| Payment::new(bill.clone(), estimate));
-        Write { client, estimate, payment: payment.map(Box::new) }
+        Write {
+            client,
+            estimate,
+            share_bytes: share_bytes(&estimate),
+            payment: payment.map(Box::new),
+        }
     }
 
     fn demand(&self) -> Demand {
-        Demand { client: self.client, cost: share_bytes(&self.estimate), may_use_reserve: true }
+        Demand { client: self.client, cost: self.share_bytes, may_use_reserve: true }
     }
 }
 
@@ -108,6 +118,7 @@ impl Controller {
             rates: Rates::default(),
             slots: Slots::new(window.limits(), CREDIT_BYTES),
             window,
+            long: LongWrites::new(),
             waiting: BTreeMap::new(),
             expiries: BTreeSet::new(),
             last_id: WriteId(0),
@@ -127,7 +138,7 @@ impl Controller {
     pub(super) fn cancel(&mut self, now: Instant, id: WriteId) {
         let Waiting { write, place, .. } = self.take_waiting(id);
         match (place, &write.payment) {
-            (Place::Window { ticket, .. }, _) => self.slots.remove(ticket),
+            (Place::Window { ticket, .. }, _) => self.slots_of(&write).remove(ticket),
             (Place::Rate(ticket), Some(payment)) => self.rates.withdraw(now, payment, ticket),
             (Place::Rate(_), None) => unreachable!("only a write with a bill waits for a rate"),
         }
@@ -140,37 +151,41 @@ impl Controller {
         now: Instant,
         admitted: &Admitted,
         outcome: Outcome,
-        unqueued: Unqueued,
+        measured: Measured,
     ) {
-        if let Outcome::Executed(_) = outcome {
-            self.executed_at = now;
-        }
+        let latency = now - admitted.admitted_at;
         if let Outcome::Executed(_) | Outcome::Unknown = outcome {
-            self.window.on_completed(DelaySample {
+            let sample = DelaySample {
                 bytes: admitted.slot.cost,
                 // The last write of a batch completes alone, but has not waited alone.
-                in_flight_bytes: admitted.in_flight_bytes.max(self.slots.used()),
-                delay: (now - admitted.admitted_at).saturating_sub(unqueued.base + unqueued.local),
-                base_delay: unqueued.base,
-            });
+                in_flight_bytes: admitted.in_flight_bytes.max(self.in_flight_bytes()),
+                delay: latency.saturating_sub(measured.base + measured.local),
+                base_delay: measured.base,
+            };
+            self.window.on_completed(sample, latency);
             self.slots.limits = self.window.limits();
         }
-        let cost = self.settle(now, &admitted.write, outcome);
-        self.slots.release(&admitted.slot, cost.as_ref().map_or(0, share_bytes));
+        let counted = self.settle(now, &admitted.write, outcome).as_ref().map_or(0, share_bytes);
+        self.slots_of(&admitted.write).release(&admitted.slot, counted);
+        if let Outcome::Executed(_) = outcome {
+            self.executed_at = now;
+            if counted > LONG_BYTES {
+                let took = latency.saturating_sub(measured.base);
+                self.long.on_executed(now, took, measured.applied);
+            }
+        }
     }
 
     /// Returns the next decision about a waiting write: its admission, or the limit that refuses it.
     pub(super) fn poll(&mut self, now: Instant) -> Option<(WriteId, Result<Admitted, Limit>)> {
-        if self.waiting.is_empty() && self.rates.next_deadline().is_none() {
-            return None;
-        }
+        self.long.on_time(now);
         while let Some(id) = self.rates.pop(now) {
             let write = self.take_waiting(id).write;
             if let Some(admitted) = self.advance(now, id, write, true) {
                 return Some((id, Ok(admitted)));
             }
         }
-        if let Some((id, slot)) = self.slots.pop() {
+        if let Some((id, slot)) = self.slots.pop().or_else(|| self.long.slots.pop()) {
             let Waiting { write, place, .. } = self.take_waiting(id);
             let Place::Window { paid_at, .. } = place else { unreachable!("it was in that queue") };
             return Some((id, Ok(self.admit(now, write, slot, paid_at))));
@@ -181,12 +196,12 @@ impl Controller {
     /// The time at which [`Self::poll`] must be called even without another input.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let expiry = self.expiries.first().map(|&(at, _)| at);
-        expiry.into_iter().chain(self.rates.next_deadline()).min()
+        [expiry, self.rates.next_deadline(), self.long.next_deadline()].into_iter().flatten().min()
     }
 
     /// The share of the window and its reserve that the writes in flight take.
     pub(super) fn in_flight_bytes(&self) -> usize {
-        self.slots.used()
+        self.slots.used() + self.long.slots.used()
     }
 
     pub(super) fn rates(&self) -> &Arc<RateTable> {
@@ -227,16 +242,20 @@ impl Controller {
             return None;
         }
         let demand = write.demand();
-        if let Some(slot) = self.slots.try_take(demand) {
+        if let Some(slot) = self.slots_of(&write).try_take(demand) {
             return Some(self.admit(now, write, slot, now));
         }
-        let place = Place::Window { ticket: self.slots.push(demand, id), paid_at: now };
+        let place = Place::Window { ticket: self.slots_of(&write).push(demand, id), paid_at: now };
         self.put_waiting(id, Waiting { write, place, expires: Some(now + self.request_timeout) });
         None
     }
 
+    fn slots_of(&mut self, write: &Write) -> &mut Slots<WriteId> {
+        if write.share_bytes > LONG_BYTES { &mut self.long.slots } else { &mut self.slots }
+    }
+
     fn admit(&self, now: Instant, write: Write, slot: Slot, paid_at: Instant) -> Admitted {
-        Admitted { write, slot, paid_at, admitted_at: now, in_flight_bytes: self.slots.used() }
+        Admitted { write, slot, paid_at, admitted_at: now, in_flight_bytes: self.in_flight_bytes() }
     }
 
     /// Refuses a write that is in excess of its rate, or that waits while no write is executed.

@@ -1,4 +1,5 @@
-//! Measures the part of a write's latency that is not spent in the network's queues.
+//! The event loop's measurements, above all the part of a write's latency that is not spent in the
+//! network's queues.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -7,14 +8,20 @@ use std::sync::atomic::Ordering::Relaxed;
 use tenure_kv::Replica;
 use tokio::time::{Duration, Instant};
 
-/// The measurements that the event loop publishes, in microseconds. It takes no lock for them.
+/// The measurements that the event loop publishes. It takes no lock for them.
 #[derive(Default)]
 pub(super) struct Delays {
     unqueued_us: AtomicU64,
     local_us: AtomicU64,
+    applied: AtomicU64,
 }
 
 impl Delays {
+    /// The index of the last applied entry.
+    pub(super) fn applied(&self) -> u64 {
+        self.applied.load(Relaxed)
+    }
+
     /// The latency that distance and disks explain.
     pub(super) fn unqueued(&self) -> Duration {
         Duration::from_micros(self.unqueued_us.load(Relaxed))
@@ -40,6 +47,7 @@ impl DelayReporter {
 
     pub(crate) fn after_batch(&mut self, replica: &Replica) {
         self.delays.unqueued_us.store(replica.unqueued_latency_us(), Relaxed);
+        self.delays.applied.store(replica.node().log().last_applied().0, Relaxed);
         if let Some(since) = self.waiting_since {
             self.delays.local_us.fetch_add(since.elapsed().as_micros() as u64, Relaxed);
         }

@@ -8,6 +8,7 @@ mod account;
 mod bill;
 mod controller;
 mod delays;
+mod long_writes;
 mod rates;
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,7 @@ use tokio::time::{Duration, Instant, timeout_at};
 pub(crate) use self::bill::Bill;
 pub use self::bill::Payer;
 use self::bill::RateTable;
-use self::controller::{Admitted, Controller, Outcome, Unqueued, Write, WriteId};
+use self::controller::{Admitted, Controller, Measured, Outcome, Write, WriteId};
 pub(crate) use self::delays::DelayReporter;
 use self::delays::Delays;
 use super::client_id::ClientId;
@@ -256,9 +257,13 @@ impl Drop for WritePermit {
     fn drop(&mut self) {
         let WritePermit { admission, admitted, outcome, local_before } = &*self;
         let local = admission.delays.local().saturating_sub(*local_before);
-        let unqueued = Unqueued { base: admission.delays.unqueued(), local };
+        let measured = Measured {
+            base: admission.delays.unqueued(),
+            local,
+            applied: admission.delays.applied(),
+        };
         let now = Instant::now();
-        admission.change(now, |state| state.controller.complete(now, admitted, *outcome, unqueued));
+        admission.change(now, |state| state.controller.complete(now, admitted, *outcome, measured));
     }
 }
 
@@ -272,7 +277,7 @@ impl Drop for Waiter<'_> {
             if waiters.remove(&self.id).is_some() {
                 controller.cancel(now, self.id);
             } else if let Ok(Ok(admitted)) = self.decision.try_recv() {
-                controller.complete(now, &admitted, Outcome::NotExecuted, Unqueued::default());
+                controller.complete(now, &admitted, Outcome::NotExecuted, Measured::default());
             }
         });
     }

@@ -75,6 +75,7 @@ struct Member {
     byte_time: Duration,
     waiting: BTreeMap<WriteId, (usize, Outcome, Cost)>,
     log: VecDeque<(Instant, usize, Admitted, Outcome)>,
+    applied: u64,
     /// The time at which each write has ended, with the limit that has refused it.
     ends: Vec<Option<(Instant, Option<Limit>)>>,
 }
@@ -88,6 +89,7 @@ impl Member {
             byte_time: SECOND / bytes_per_s,
             waiting: BTreeMap::new(),
             log: VecDeque::new(),
+            applied: 0,
             ends: Vec::new(),
         }
     }
@@ -163,7 +165,13 @@ impl Member {
         self.now = self.now.max(next);
         if completes == Some(next) {
             let (_, number, admitted, outcome) = self.log.pop_front().expect("it is there");
-            self.controller.complete(self.now, &admitted, outcome, Unqueued::default());
+            self.applied += 1;
+            self.controller.complete(
+                self.now,
+                &admitted,
+                outcome,
+                Measured { applied: self.applied, ..Measured::default() },
+            );
             self.ends[number] = Some((self.now, None));
         }
         self.decide();
@@ -208,6 +216,23 @@ fn worst_case_estimates_never_leave_the_log_idle() {
     member.send(&put(100).by(from(2, 2)));
     let latencies = member.run(&put(100).estimated(500 * MB), 20);
     assert!(latencies[19].is_ok_and(|latency| latency < Duration::from_millis(1)));
+}
+
+#[test]
+fn long_writes_leave_gaps_only_while_others_write() {
+    let long = Request { outcome: Outcome::Executed(work(10 * MB)), ..put(1).estimated(10 * MB) };
+    let mut member = Member::new(100_000_000);
+    assert_eq!(member.delays_s(&long, 10)[9], Ok(1));
+
+    let began = member.now;
+    (0..10).for_each(|_| _ = member.send(&long));
+    let mut delayed = 0;
+    while !member.waiting.is_empty() {
+        let latency = member.run(&put(100), 1)[0].expect("it is served");
+        delayed += usize::from(latency > Duration::from_millis(1));
+    }
+    assert!(delayed <= 10);
+    assert!((2..3).contains(&(member.now - began).as_secs()));
 }
 
 #[test]
@@ -379,7 +404,7 @@ proptest! {
                 Step::SetGrowth(bytes_per_s) => member.set_growth(bytes_per_s),
                 Step::Advance(count) => (0..count).for_each(|_| _ = member.step()),
             }
-            prop_assert!(member.controller.in_flight_bytes() < 2 * MAX_BYTES);
+            prop_assert!(member.controller.in_flight_bytes() < 3 * MAX_BYTES);
         }
         while member.step() {}
         prop_assert!(member.ends.iter().all(Option::is_some));

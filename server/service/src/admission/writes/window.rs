@@ -1,18 +1,21 @@
 //! The window: the total cost of the writes that a member may have in flight.
 //!
-//! Every write and lease renewal waits behind all writes in flight. So the window is small, and on
-//! a slow link it follows the time that writes spend in the network's queues. The time for disks
-//! and for applying does not count: these get more efficient with larger batches.
+//! Every write and lease renewal waits behind all writes in flight. So the window has what distance
+//! and disks keep in flight, and a short queue besides. On a slow link that queue shrinks further,
+//! following the time that writes spend in the network's queues.
 
 use std::time::Duration;
 
 use tenure_net::{DelayControl, DelaySample};
 use tenure_store::Cost;
 
+use super::long_writes::LONG_BYTES;
 use crate::admission::slots::Limits;
 
 /// The largest window. It fills a TCP connection with Linux's default buffers at any distance.
 pub(super) const MAX_BYTES: usize = 4 << 20;
+/// The longest queue in the window: enough for the disks and the state machine to work in batches.
+const QUEUE_BYTES: usize = 1 << 20;
 /// The window of a member that has just started: half a second at 1 Mbit/s.
 const INITIAL_BYTES: usize = 64 << 10;
 /// The smallest window. Those of five members together take under two seconds at 100 kbit/s.
@@ -29,12 +32,14 @@ const APPLY_WEIGHT: u64 = 2;
 const MARGIN_BYTES: u64 = 32 << 10;
 
 const _: () = assert!(WRITE_BYTES < MIN_BYTES && MIN_BYTES < INITIAL_BYTES);
-const _: () = assert!(INITIAL_BYTES < MAX_BYTES && 2 * RESERVE_BYTES <= MAX_BYTES);
+const _: () = assert!(INITIAL_BYTES < QUEUE_BYTES && QUEUE_BYTES < MAX_BYTES);
+const _: () = assert!(2 * RESERVE_BYTES <= QUEUE_BYTES);
 // A tenant that writes one key with an uncertain cost still gets the reserve.
 const _: () = assert!(WRITE_BYTES + (MARGIN_BYTES as usize) < RESERVE_BYTES / RESERVE_TENANTS);
-// The leader refuses no write of seven members, even if each window ends with a request as large.
+// The leader refuses no write of seven members. The last write of a window may exceed it.
 const _: () = assert!(
-    7 * (2 * MAX_BYTES + RESERVE_BYTES) <= tenure_raft::Options::DEFAULT_MAX_UNCOMMITTED_BYTES
+    7 * (MAX_BYTES + RESERVE_BYTES + 2 * LONG_BYTES)
+        <= tenure_raft::Options::DEFAULT_MAX_UNCOMMITTED_BYTES
 );
 
 /// Returns the share of the window that a write takes while it is in flight.
@@ -61,11 +66,14 @@ impl Window {
         Limits { capacity: self.bytes, reserve, allowance: reserve / RESERVE_TENANTS }
     }
 
-    /// Follows the delay of a write that has completed.
-    pub(super) fn on_completed(&mut self, sample: DelaySample) {
+    /// Follows the delay of a write that has completed with this whole `latency`.
+    pub(super) fn on_completed(&mut self, sample: DelaySample, latency: Duration) {
+        let unqueued = sample.base_delay.div_duration_f64(latency).min(1.0);
+        let max_bytes =
+            MAX_BYTES.min((sample.in_flight_bytes as f64 * unqueued) as usize + QUEUE_BYTES);
         // On a long link, TCP takes a round trip to repair each loss, which is no sign of a queue.
         let target = sample.base_delay.clamp(self.target_delay, 3 * self.target_delay);
-        let control = DelayControl { target, min_bytes: MIN_BYTES, max_bytes: MAX_BYTES };
+        let control = DelayControl { target, min_bytes: MIN_BYTES, max_bytes };
         self.bytes = control.next_window(self.bytes, sample);
     }
 }

@@ -1,0 +1,52 @@
+//! The queue of the writes that take too long for any window, such as a delete of 100,000 keys.
+//!
+//! An entry cannot be interrupted. If long ones followed each other without a gap, each step of a
+//! light client would wait for one from every member. So a member has one in flight, and leaves a
+//! gap after it if others write too. This is the only time at which admission control idles.
+
+use tokio::time::{Duration, Instant};
+
+use super::controller::WriteId;
+use crate::admission::slots::{Limits, Slots};
+
+/// The [share of the window](super::window::share_bytes) above which a write is long. With the
+/// default limit on requests, no put is.
+pub(super) const LONG_BYTES: usize = 2 << 20;
+/// The gap after a long write, as a multiple of the time that it has taken.
+const GAP_PER_TIME: u32 = 2;
+/// The longest gap. The time of a write may include an election.
+const MAX_GAP: Duration = Duration::from_secs(2);
+
+/// The long writes of one member.
+pub(super) struct LongWrites {
+    pub(super) slots: Slots<WriteId>,
+    gap_ends: Option<Instant>,
+    /// The number of applied entries when the previous long write completed.
+    applied: u64,
+}
+
+impl LongWrites {
+    pub(super) fn new() -> LongWrites {
+        let slots = Slots::new(Limits { capacity: 1, reserve: 0, allowance: 0 }, 0);
+        LongWrites { slots, gap_ends: None, applied: 0 }
+    }
+
+    /// Begins the gap after a write whose counted work was long, and that `took` this time.
+    pub(super) fn on_executed(&mut self, now: Instant, took: Duration, applied: u64) {
+        let have_others_written = applied > std::mem::replace(&mut self.applied, applied) + 1;
+        if have_others_written {
+            self.gap_ends = Some(now + MAX_GAP.min(took * GAP_PER_TIME));
+            self.slots.limits.capacity = 0;
+        }
+    }
+
+    pub(super) fn on_time(&mut self, now: Instant) {
+        if self.gap_ends.take_if(|ends| *ends <= now).is_some() {
+            self.slots.limits.capacity = 1;
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.gap_ends
+    }
+}
