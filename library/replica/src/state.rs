@@ -157,7 +157,6 @@ impl State {
 
 /// The holder of a replica's state, which may be lent to a worker.
 #[derive(Clone, Debug)]
-#[expect(clippy::large_enum_variant, reason = "a replica has only one")]
 pub(crate) enum Slot {
     Present(State),
     /// The state is lent to a worker. The fields are copies from the moment when it was lent.

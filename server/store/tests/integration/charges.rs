@@ -235,7 +235,7 @@ fn assert_close([estimate, settled, work]: [u64; 3]) {
 
 #[test]
 fn a_revocation_is_estimated_by_the_keys_of_its_own_lease() {
-    let (mut store, _) = filled(&[1; 2200]);
+    let (mut store, _) = filled(&vec![1; 2200]);
     let revoke = Command::Leases(LeaseCommand::Revoke { id: LEASE });
     let alone = Cost::estimate(&revoke, Some(&store.snapshot()));
     apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: LEASE + 1, ttl_s: 60 }));

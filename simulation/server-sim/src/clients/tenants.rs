@@ -2,7 +2,7 @@
 //! disconnects it through the Admin service. The operator also sets a write rate for root, which
 //! slows down all other clients while authentication is enabled.
 //!
-//! The tenant also sends writes that admission control prices from the state or treats as heavy,
+//! The tenant also sends writes that admission control prices from the state or treats as long,
 //! and cancels some of them.
 
 use std::rc::Rc;
@@ -94,7 +94,8 @@ async fn write_expensively(tenant: &Client, directory: &str, key: &str) {
         let txn = TxnRequest { compare, success: vec![copy.clone()], failure: Vec::new() };
         let _ = timeout(Duration::from_millis(timeout_ms), tenant.kv().txn(txn)).await;
     };
-    tokio::join!(send(10, 300), send(10, 20), send(1, 300), send(10, 3));
+    // The margins of 70 comparisons make a write long.
+    tokio::join!(send(70, 300), send(70, 20), send(1, 300), send(10, 3));
 }
 
 /// Finds the connection of the tenant that has just written `key`, and closes it. The operator is

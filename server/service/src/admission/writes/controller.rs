@@ -42,7 +42,7 @@ pub(super) struct Admitted {
     slot: Slot,
     /// The times at which its rates and the window have let the write pass.
     pub(super) paid_at: Instant,
-    pub(super) admitted_at: Instant,
+    pub(super) at: Instant,
     in_flight_bytes: usize,
 }
 
@@ -153,7 +153,7 @@ impl Controller {
         outcome: Outcome,
         measured: Measured,
     ) {
-        let latency = now - admitted.admitted_at;
+        let latency = now - admitted.at;
         if let Outcome::Executed(_) | Outcome::Unknown = outcome {
             let sample = DelaySample {
                 bytes: admitted.slot.cost,
@@ -167,11 +167,11 @@ impl Controller {
         }
         let counted = self.settle(now, &admitted.write, outcome).as_ref().map_or(0, share_bytes);
         self.slots_of(&admitted.write).release(&admitted.slot, counted);
-        if let Outcome::Executed(_) = outcome {
+        if let Outcome::Executed(work) = outcome {
             self.executed_at = now;
             if counted > LONG_BYTES {
-                let took = latency.saturating_sub(measured.base);
-                self.long.on_executed(now, took, measured.applied);
+                let taken = latency.saturating_sub(measured.base);
+                self.long.on_executed(now, work, taken, measured.applied);
             }
         }
     }
@@ -255,7 +255,7 @@ impl Controller {
     }
 
     fn admit(&self, now: Instant, write: Write, slot: Slot, paid_at: Instant) -> Admitted {
-        Admitted { write, slot, paid_at, admitted_at: now, in_flight_bytes: self.in_flight_bytes() }
+        Admitted { write, slot, paid_at, at: now, in_flight_bytes: self.in_flight_bytes() }
     }
 
     /// Refuses a write that is in excess of its rate, or that waits while no write is executed.

@@ -4,6 +4,7 @@
 //! light client would wait for one from every member. So a member has one in flight, and leaves a
 //! gap after it if others write too. This is the only time at which admission control idles.
 
+use tenure_store::Work;
 use tokio::time::{Duration, Instant};
 
 use super::controller::WriteId;
@@ -12,8 +13,13 @@ use crate::admission::slots::{Limits, Slots};
 /// The [share of the window](super::window::share_bytes) above which a write is long. With the
 /// default limit on requests, no put is.
 pub(super) const LONG_BYTES: usize = 2 << 20;
-/// The gap after a long write, as a multiple of the time that it has taken.
-const GAP_PER_TIME: u32 = 2;
+/// The time that a long write may take without a gap after it.
+const HARMLESS_TIME: Duration = Duration::from_millis(50);
+/// The time that one byte of a [cost](tenure_store::Cost) stands for, in nanoseconds.
+const NANOS_PER_BYTE: u64 = 8;
+/// The gap as a multiple of the time that the write has taken from others. Three members together
+/// then leave time for other entries.
+const GAP_PER_TIME: u32 = 3;
 /// The longest gap. The time of a write may include an election.
 const MAX_GAP: Duration = Duration::from_secs(2);
 
@@ -31,11 +37,15 @@ impl LongWrites {
         LongWrites { slots, gap_ends: None, applied: 0 }
     }
 
-    /// Begins the gap after a write whose counted work was long, and that `took` this time.
-    pub(super) fn on_executed(&mut self, now: Instant, took: Duration, applied: u64) {
+    /// Begins the gap after a write whose counted `work` was long. It has `taken` this time beyond
+    /// what distance and disks explain.
+    pub(super) fn on_executed(&mut self, now: Instant, work: Work, taken: Duration, applied: u64) {
         let have_others_written = applied > std::mem::replace(&mut self.applied, applied) + 1;
         if have_others_written {
-            self.gap_ends = Some(now + MAX_GAP.min(took * GAP_PER_TIME));
+            // A checkpoint saves what the write has added, and does that only after its response.
+            let saving = Duration::from_nanos(work.added_bytes * NANOS_PER_BYTE);
+            let time = taken.saturating_sub(HARMLESS_TIME).max(saving);
+            self.gap_ends = Some(now + MAX_GAP.min(time * GAP_PER_TIME));
             self.slots.limits.capacity = 0;
         }
     }

@@ -235,12 +235,12 @@ impl State {
 impl WritePermit {
     /// The time of the admission.
     pub(crate) fn admitted_at(&self) -> Instant {
-        self.admitted.admitted_at
+        self.admitted.at
     }
 
     /// The time for which the write has waited for the window.
     pub(crate) fn waited(&self) -> Duration {
-        self.admitted.admitted_at - self.admitted.paid_at
+        self.admitted.at - self.admitted.paid_at
     }
 
     /// Ends the write with the work that it has taken, or with its failure.

@@ -232,7 +232,7 @@ fn long_writes_leave_gaps_only_while_others_write() {
         delayed += usize::from(latency > Duration::from_millis(1));
     }
     assert!(delayed <= 10);
-    assert!((2..3).contains(&(member.now - began).as_secs()));
+    assert!((2..4).contains(&(member.now - began).as_secs()));
 }
 
 #[test]
