@@ -268,8 +268,8 @@ impl<'a> Estimator<'a> {
         }
     }
 
-    /// Prices a delete. Its work is certain enough, because a key can be deleted only once, and the write
-    /// in flight that creates the key has paid as much.
+    /// Prices a delete. Its work is certain enough, because a key can be deleted only once, and the
+    /// write in flight that creates the key has paid as much.
     fn delete(&mut self, DeleteRangeRequest { key, range_end, .. }: &DeleteRangeRequest) {
         self.operation(key.len() + range_end.len());
         if range_end.is_empty() {

@@ -1,10 +1,10 @@
 //! One record for each request of any protocol, and everything that is fed from it
 //! (`docs/internals/design/front-ends.md`).
 //!
-//! A front end begins a [`Recording`] when a request arrives. The service [notes](crate::RequestContext::note)
-//! the keys, the revision and the times while it serves the request. When the recording ends, the
-//! [`Recorder`] passes the [`Record`] to the load statistics, the log, the [`AuditLog`] and the
-//! [`Tracer`].
+//! A front end begins a [`Recording`] when a request arrives. The service
+//! [notes](crate::RequestContext::note) the keys, the revision and the times while it serves the
+//! request. When the recording ends, the [`Recorder`] passes the [`Record`] to the load statistics,
+//! the log, the [`AuditLog`] and the [`Tracer`].
 
 mod audit;
 mod audit_budget;

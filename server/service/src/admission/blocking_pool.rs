@@ -68,7 +68,8 @@ pub struct BlockingPool {
 impl BlockingPool {
     /// Starts the pool's threads, which end when the pool is dropped.
     ///
-    /// Reads and passwords each get a thread for every core, and hashes get one thread. Reads and hashes have a reserve besides.
+    /// Reads and passwords each get a thread for every core, and hashes get one thread. Reads and
+    /// hashes have a reserve besides.
     ///
     /// # Errors
     ///

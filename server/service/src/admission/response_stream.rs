@@ -3,8 +3,8 @@
 //!
 //! Any number of responses may wait for their clients, because their memory is charged to those.
 //! The unsent remainder also keeps part of an old state alive. That costs nothing while the current
-//! state shares the data, so only data that the state has dropped since is charged. If the client reads nothing for too long, the response
-//! is aborted.
+//! state shares the data, so only data that the state has dropped since is charged. If the client
+//! reads nothing for too long, the response is aborted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +43,8 @@ pub trait Source: Send + 'static {
 /// The receiver of a response's chunks. If the response is aborted, the last item is an error.
 pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 
-/// Spawns a task that produces the chunks of `source` for the client of `context`, and returns their
-/// stream.
+/// Spawns a task that produces the chunks of `source` for the client of `context`, and returns
+/// their stream.
 ///
 /// The stream ends with [`Error::Stalled`] if the client reads nothing for
 /// `stall_timeout`. It ends with [`Error::Overloaded`] if the client's memory budget cannot cover

@@ -99,8 +99,8 @@ impl Hub {
         )
     }
 
-    /// Opens a watch stream for the client of `context`, and returns its two halves. The stream has no
-    /// watches yet. It ends if the caller later loses the permission for one of them.
+    /// Opens a watch stream for the client of `context`, and returns its two halves. The stream has
+    /// no watches yet. It ends if the caller later loses the permission for one of them.
     pub fn open(&self, context: &RequestContext) -> (Requests, Responses) {
         let responses = self.open_stream(context);
         let window = Arc::new(Semaphore::new(MAX_COMMANDS_IN_FLIGHT));

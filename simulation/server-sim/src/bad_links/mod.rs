@@ -197,8 +197,9 @@ impl Trial<'_> {
             BadLinks::Overload => Load {
                 bytes_per_s: 2 * self.bytes_per_s,
                 requests_per_s: 10,
-                // The last put waits for 16 s on a link that is fully used, so the successes measure
-                // throughput. With a shorter timeout, the queue settles at that, and chance decides.
+                // The last put waits for 16 s on a link that is fully used, so the successes
+                // measure throughput. With a shorter timeout, the queue settles at that, and chance
+                // decides.
                 put_timeout: Duration::from_secs(20),
                 ..usual
             },

@@ -5,7 +5,7 @@
 use tenure_store::QuotaLimits;
 use tokio::time::{Duration, Instant};
 
-use super::controller::WriteId;
+use super::WriteId;
 use crate::admission::client_id::ClientId;
 use crate::admission::scheduler::{Scheduler, Ticket};
 

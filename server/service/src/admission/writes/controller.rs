@@ -1,8 +1,9 @@
 //! Decides when each write is proposed. This is a value without clock, task or lock.
 //!
 //! A write first waits for its [rates](super::rates), and then in a fair queue for a share of the
-//! [window](super::window), or for its turn among the [long writes](super::long_writes). The inputs are arrivals, cancellations, completions and the time. After
-//! each, the caller must take all [decisions](Controller::poll).
+//! [window](super::window), or for its turn among the [long writes](super::long_writes). The inputs
+//! are arrivals, cancellations, completions and the time. After each, the caller must take all
+//! [decisions](Controller::poll).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use tenure_net::DelaySample;
 use tenure_store::{Cost, Work};
 use tokio::time::{Duration, Instant};
 
+use super::WriteId;
 use super::bill::{Bill, RateTable};
 use super::long_writes::{LONG_BYTES, LongWrites};
 use super::rates::{Payment, Rates, Wait};
@@ -23,10 +25,6 @@ use crate::error::Limit;
 /// The share of the window by which a client may be ahead of its turn. So a client with small
 /// writes is not delayed by its own earlier ones.
 const CREDIT_BYTES: u64 = 1 << 20;
-
-/// The number of a waiting write.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct WriteId(u64);
 
 /// A write that has arrived.
 pub(super) struct Write {
@@ -46,7 +44,7 @@ pub(super) struct Admitted {
     in_flight_bytes: usize,
 }
 
-/// What has become of an admitted write.
+/// The outcome of an admitted write.
 #[derive(Clone, Copy)]
 pub(super) enum Outcome {
     Executed(Work),
@@ -176,7 +174,8 @@ impl Controller {
         }
     }
 
-    /// Returns the next decision about a waiting write: its admission, or the limit that refuses it.
+    /// Returns the next decision about a waiting write: its admission, or the limit that refuses
+    /// it.
     pub(super) fn poll(&mut self, now: Instant) -> Option<(WriteId, Result<Admitted, Limit>)> {
         self.long.on_time(now);
         while let Some(id) = self.rates.pop(now) {

@@ -7,7 +7,7 @@
 use tenure_store::Work;
 use tokio::time::{Duration, Instant};
 
-use super::controller::WriteId;
+use super::WriteId;
 use crate::admission::slots::{Limits, Slots};
 
 /// The [share of the window](super::window::share_bytes) above which a write is long. With the

@@ -28,7 +28,7 @@ use tokio::time::{Duration, Instant, timeout_at};
 pub(crate) use self::bill::Bill;
 pub use self::bill::Payer;
 use self::bill::RateTable;
-use self::controller::{Admitted, Controller, Measured, Outcome, Write, WriteId};
+use self::controller::{Admitted, Controller, Measured, Outcome, Write};
 pub(crate) use self::delays::DelayReporter;
 use self::delays::Delays;
 use super::client_id::ClientId;
@@ -37,6 +37,10 @@ use crate::error::{Error, Limit};
 
 /// The cost that is too small to matter, in bytes: that of an unlock, or the error of an estimate.
 pub(crate) const SMALL_BYTES: u64 = 4 << 10;
+
+/// The number of a waiting write.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct WriteId(u64);
 
 type Decision = Result<Admitted, Limit>;
 

@@ -11,9 +11,9 @@ use tenure_store::Cost;
 use tokio::time::Instant;
 
 use super::SMALL_BYTES;
+use super::WriteId;
 use super::account::{Account, Amount, MAX_BACKLOG};
 use super::bill::{AccountId, Bill, RateTable};
-use super::controller::WriteId;
 use crate::admission::client_id::ClientId;
 use crate::admission::scheduler::Ticket;
 
