@@ -1,25 +1,44 @@
-//! An async semaphore whose queue is fair among clients.
+//! An async semaphore whose queue is fair among clients: a client that sends a thousand requests
+//! delays only itself. The queue has no limit, because each request is charged to the memory
+//! budget.
 //!
-//! The queue has no limit, because each waiting request is charged to the memory budget.
+//! A fair order is not enough if the requests take long, because even the first waiter would wait
+//! for one of them. So there is a *reserve* besides the capacity, for tenants that hold no permit.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-use super::client_id::ClientId;
-use super::scheduler::Ticket;
-use super::slots::{Demand, Limits, Slot, Slots};
-
-type State = Slots<oneshot::Sender<Permit>>;
+use super::client_id::{ClientId, Tenant};
+use super::scheduler::{Scheduler, Ticket};
 
 /// A semaphore that hands out permits fairly among clients. Clones share the same queue.
 #[derive(Clone)]
 pub(crate) struct FairQueue(Arc<Mutex<State>>);
 
+struct State {
+    /// The numbers of free permits.
+    capacity: usize,
+    reserve: usize,
+    /// The number of each tenant's permits.
+    holders: BTreeMap<Tenant, usize>,
+    waiting: Scheduler<(Demand, oneshot::Sender<Permit>)>,
+}
+
+/// A request for a permit.
+#[derive(Clone, Copy)]
+struct Demand {
+    client: ClientId,
+    may_use_reserve: bool,
+}
+
 /// A share of a queue's capacity, which is released when the permit is dropped.
 pub struct Permit {
     queue: FairQueue,
-    slot: Slot,
+    client: ClientId,
+    is_from_reserve: bool,
     /// The number of requests as which this one counts in the order of the waiting ones.
     pub(super) counted: usize,
 }
@@ -27,13 +46,14 @@ pub struct Permit {
 impl FairQueue {
     /// Creates a queue of `capacity` permits, and `reserve` more for tenants that hold none.
     pub(crate) fn new(capacity: usize, reserve: usize) -> FairQueue {
-        FairQueue(Arc::new(Mutex::new(Slots::new(Limits { capacity, reserve, allowance: 1 }, 0))))
+        let state =
+            State { capacity, reserve, holders: BTreeMap::new(), waiting: Scheduler::new(0) };
+        FairQueue(Arc::new(Mutex::new(state)))
     }
 
     /// Returns a permit if one is available without waiting.
     pub(crate) fn try_acquire(&self, client: ClientId, may_use_reserve: bool) -> Option<Permit> {
-        let slot = self.lock().try_take(Demand { client, cost: 1, may_use_reserve })?;
-        Some(self.permit(slot))
+        self.take(&mut self.lock(), Demand { client, may_use_reserve })
     }
 
     /// Waits for a permit, which may be from the reserve.
@@ -46,7 +66,7 @@ impl FairQueue {
         if let Some(permit) = self.try_acquire(client, may_use_reserve) {
             return permit;
         }
-        let mut waiter = self.enqueue(Demand { client, cost: 1, may_use_reserve });
+        let mut waiter = self.enqueue(Demand { client, may_use_reserve });
         (&mut waiter.permit).await.expect("only its waiter removes a request")
     }
 
@@ -54,13 +74,22 @@ impl FairQueue {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn permit(&self, slot: Slot) -> Permit {
-        Permit { queue: self.clone(), slot, counted: 1 }
+    /// Returns a free permit. Nobody is passed over, because requests wait only without capacity.
+    fn take(&self, state: &mut State, demand: Demand) -> Option<Permit> {
+        let Demand { client, may_use_reserve } = demand;
+        let is_from_reserve = state.capacity == 0;
+        if is_from_reserve && (!may_use_reserve || state.holders.contains_key(&client.tenant())) {
+            return None;
+        }
+        let free = state.free(is_from_reserve);
+        *free = free.checked_sub(1)?;
+        *state.holders.entry(client.tenant()).or_default() += 1;
+        Some(Permit { queue: self.clone(), client, is_from_reserve, counted: 1 })
     }
 
     fn enqueue(&self, demand: Demand) -> Waiter<'_> {
         let (sender, permit) = oneshot::channel();
-        let ticket = self.change(|state| state.push(demand, sender));
+        let ticket = self.change(|state| state.waiting.push(demand.client, 1, (demand, sender)));
         Waiter { queue: self, ticket, permit }
     }
 
@@ -68,17 +97,37 @@ impl FairQueue {
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.lock();
         let result = change(&mut state);
-        while let Some((sender, slot)) = state.pop() {
-            let sent = sender.send(self.permit(slot));
+        while let Some((ticket, &(demand, _))) = state.waiting.peek()
+            && let Some(permit) = self.take(&mut state, demand)
+        {
+            let (_, sender) = state.waiting.pop(ticket);
+            let sent = sender.send(permit);
             assert!(sent.is_ok(), "a waiter leaves the queue before it drops its receiver");
         }
         result
     }
 }
 
+impl State {
+    fn free(&mut self, of_reserve: bool) -> &mut usize {
+        if of_reserve { &mut self.reserve } else { &mut self.capacity }
+    }
+
+    fn release(&mut self, permit: &Permit) {
+        *self.free(permit.is_from_reserve) += 1;
+        if let Entry::Occupied(mut held) = self.holders.entry(permit.client.tenant()) {
+            *held.get_mut() -= 1;
+            if *held.get() == 0 {
+                held.remove();
+            }
+        }
+        self.waiting.settle(permit.client, 1, permit.counted);
+    }
+}
+
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.queue.change(|state| state.release(&self.slot, self.counted));
+        self.queue.change(|state| state.release(self));
     }
 }
 
@@ -91,7 +140,7 @@ struct Waiter<'a> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.queue.change(|state| state.remove(self.ticket));
+        self.queue.change(|state| state.waiting.remove(self.ticket));
     }
 }
 
@@ -104,7 +153,7 @@ mod tests {
     }
 
     fn join(queue: &FairQueue, client: ClientId) -> Waiter<'_> {
-        queue.enqueue(Demand { client, cost: 1, may_use_reserve: true })
+        queue.enqueue(Demand { client, may_use_reserve: true })
     }
 
     #[test]

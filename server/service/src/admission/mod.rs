@@ -20,6 +20,5 @@ pub mod memory_budget;
 pub mod response_stream;
 pub mod runtime_time;
 pub(crate) mod scheduler;
-mod slots;
 pub mod stall_timeout;
 pub mod writes;

@@ -15,16 +15,12 @@ use tokio::time::{Duration, Instant};
 use super::WriteId;
 use super::bill::{Bill, RateTable};
 use super::long_writes::{LONG_BYTES, LongWrites};
+use super::queue::Queue;
 use super::rates::{Payment, Rates, Wait};
 use super::window::{Window, share_bytes};
 use crate::admission::client_id::ClientId;
 use crate::admission::scheduler::Ticket;
-use crate::admission::slots::{Demand, Slot, Slots};
 use crate::error::Limit;
-
-/// The share of the window by which a client may be ahead of its turn. So a client with small
-/// writes is not delayed by its own earlier ones.
-const CREDIT_BYTES: u64 = 1 << 20;
 
 /// A write that has arrived.
 pub(super) struct Write {
@@ -37,7 +33,6 @@ pub(super) struct Write {
 /// A write that may be proposed, and must then be [completed](Controller::complete).
 pub(super) struct Admitted {
     write: Write,
-    slot: Slot,
     /// The times at which its rates and the window have let the write pass.
     pub(super) paid_at: Instant,
     pub(super) at: Instant,
@@ -79,7 +74,7 @@ enum Place {
 pub(super) struct Controller {
     rates: Rates,
     window: Window,
-    slots: Slots<WriteId>,
+    queue: Queue,
     long: LongWrites,
     waiting: BTreeMap<WriteId, Waiting>,
     expiries: BTreeSet<(Instant, WriteId)>,
@@ -99,10 +94,6 @@ impl Write {
             payment: payment.map(Box::new),
         }
     }
-
-    fn demand(&self) -> Demand {
-        Demand { client: self.client, cost: self.share_bytes, may_use_reserve: true }
-    }
 }
 
 impl Controller {
@@ -114,7 +105,7 @@ impl Controller {
         let window = Window::new(election_timeout);
         Controller {
             rates: Rates::default(),
-            slots: Slots::new(window.limits(), CREDIT_BYTES),
+            queue: Queue::new(window.bytes()),
             window,
             long: LongWrites::new(),
             waiting: BTreeMap::new(),
@@ -136,7 +127,7 @@ impl Controller {
     pub(super) fn cancel(&mut self, now: Instant, id: WriteId) {
         let Waiting { write, place, .. } = self.take_waiting(id);
         match (place, &write.payment) {
-            (Place::Window { ticket, .. }, _) => self.slots_of(&write).remove(ticket),
+            (Place::Window { ticket, .. }, _) => self.queue_of(&write).remove(ticket),
             (Place::Rate(ticket), Some(payment)) => self.rates.withdraw(now, payment, ticket),
             (Place::Rate(_), None) => unreachable!("only a write with a bill waits for a rate"),
         }
@@ -154,17 +145,18 @@ impl Controller {
         let latency = now - admitted.at;
         if let Outcome::Executed(_) | Outcome::Unknown = outcome {
             let sample = DelaySample {
-                bytes: admitted.slot.cost,
+                bytes: admitted.write.share_bytes,
                 // The last write of a batch completes alone, but has not waited alone.
                 in_flight_bytes: admitted.in_flight_bytes.max(self.in_flight_bytes()),
                 delay: latency.saturating_sub(measured.base + measured.local),
                 base_delay: measured.base,
             };
             self.window.on_completed(sample, latency);
-            self.slots.limits = self.window.limits();
+            self.queue.capacity = self.window.bytes();
         }
         let counted = self.settle(now, &admitted.write, outcome).as_ref().map_or(0, share_bytes);
-        self.slots_of(&admitted.write).release(&admitted.slot, counted);
+        let write = &admitted.write;
+        self.queue_of(write).release(write.client, write.share_bytes, counted);
         if let Outcome::Executed(work) = outcome {
             self.executed_at = now;
             if counted > LONG_BYTES {
@@ -184,10 +176,10 @@ impl Controller {
                 return Some((id, Ok(admitted)));
             }
         }
-        if let Some((id, slot)) = self.slots.pop().or_else(|| self.long.slots.pop()) {
+        if let Some(id) = self.queue.pop().or_else(|| self.long.queue.pop()) {
             let Waiting { write, place, .. } = self.take_waiting(id);
             let Place::Window { paid_at, .. } = place else { unreachable!("it was in that queue") };
-            return Some((id, Ok(self.admit(now, write, slot, paid_at))));
+            return Some((id, Ok(self.admit(now, write, paid_at))));
         }
         self.expire(now).map(|(id, limit)| (id, Err(limit)))
     }
@@ -198,9 +190,9 @@ impl Controller {
         [expiry, self.rates.next_deadline(), self.long.next_deadline()].into_iter().flatten().min()
     }
 
-    /// The share of the window and its reserve that the writes in flight take.
+    /// The total share of the writes in flight.
     pub(super) fn in_flight_bytes(&self) -> usize {
-        self.slots.used() + self.long.slots.used()
+        self.queue.in_flight_bytes() + self.long.queue.in_flight_bytes()
     }
 
     pub(super) fn rates(&self) -> &Arc<RateTable> {
@@ -240,21 +232,20 @@ impl Controller {
             self.put_waiting(id, Waiting { write, place: Place::Rate(ticket), expires });
             return None;
         }
-        let demand = write.demand();
-        if let Some(slot) = self.slots_of(&write).try_take(demand) {
-            return Some(self.admit(now, write, slot, now));
-        }
-        let place = Place::Window { ticket: self.slots_of(&write).push(demand, id), paid_at: now };
+        let Some(ticket) = self.queue_of(&write).push(id, write.client, write.share_bytes) else {
+            return Some(self.admit(now, write, now));
+        };
+        let place = Place::Window { ticket, paid_at: now };
         self.put_waiting(id, Waiting { write, place, expires: Some(now + self.request_timeout) });
         None
     }
 
-    fn slots_of(&mut self, write: &Write) -> &mut Slots<WriteId> {
-        if write.share_bytes > LONG_BYTES { &mut self.long.slots } else { &mut self.slots }
+    fn queue_of(&mut self, write: &Write) -> &mut Queue {
+        if write.share_bytes > LONG_BYTES { &mut self.long.queue } else { &mut self.queue }
     }
 
-    fn admit(&self, now: Instant, write: Write, slot: Slot, paid_at: Instant) -> Admitted {
-        Admitted { write, slot, paid_at, at: now, in_flight_bytes: self.in_flight_bytes() }
+    fn admit(&self, now: Instant, write: Write, paid_at: Instant) -> Admitted {
+        Admitted { write, paid_at, at: now, in_flight_bytes: self.in_flight_bytes() }
     }
 
     /// Refuses a write that is in excess of its rate, or that waits while no write is executed.

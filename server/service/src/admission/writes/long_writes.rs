@@ -7,14 +7,13 @@
 use tenure_store::Work;
 use tokio::time::{Duration, Instant};
 
-use super::WriteId;
-use crate::admission::slots::{Limits, Slots};
+use super::queue::Queue;
 
 /// The [share of the window](super::window::share_bytes) above which a write is long. With the
 /// default limit on requests, no put is.
 pub(super) const LONG_BYTES: usize = 2 << 20;
 /// The time that a long write may take without a gap after it.
-const HARMLESS_TIME: Duration = Duration::from_millis(50);
+const HARMLESS_TIME: Duration = Duration::from_millis(20);
 /// The time that one byte of a [cost](tenure_store::Cost) stands for, in nanoseconds.
 const NANOS_PER_BYTE: u64 = 8;
 /// The gap as a multiple of the time that the write has taken from others. Three members together
@@ -25,7 +24,7 @@ const MAX_GAP: Duration = Duration::from_secs(2);
 
 /// The long writes of one member.
 pub(super) struct LongWrites {
-    pub(super) slots: Slots<WriteId>,
+    pub(super) queue: Queue,
     gap_ends: Option<Instant>,
     /// The number of applied entries when the previous long write completed.
     applied: u64,
@@ -33,8 +32,7 @@ pub(super) struct LongWrites {
 
 impl LongWrites {
     pub(super) fn new() -> LongWrites {
-        let slots = Slots::new(Limits { capacity: 1, reserve: 0, allowance: 0 }, 0);
-        LongWrites { slots, gap_ends: None, applied: 0 }
+        LongWrites { queue: Queue::new(1), gap_ends: None, applied: 0 }
     }
 
     /// Begins the gap after a write whose counted `work` was long. It has `taken` this time beyond
@@ -46,13 +44,13 @@ impl LongWrites {
             let saving = Duration::from_nanos(work.added_bytes * NANOS_PER_BYTE);
             let time = taken.saturating_sub(HARMLESS_TIME).max(saving);
             self.gap_ends = Some(now + MAX_GAP.min(time * GAP_PER_TIME));
-            self.slots.limits.capacity = 0;
+            self.queue.capacity = 0;
         }
     }
 
     pub(super) fn on_time(&mut self, now: Instant) {
         if self.gap_ends.take_if(|ends| *ends <= now).is_some() {
-            self.slots.limits.capacity = 1;
+            self.queue.capacity = 1;
         }
     }
 

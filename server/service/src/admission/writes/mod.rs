@@ -9,6 +9,7 @@ mod bill;
 mod controller;
 mod delays;
 mod long_writes;
+mod queue;
 mod rates;
 #[cfg(test)]
 mod tests;

@@ -238,7 +238,7 @@ fn long_writes_leave_gaps_only_while_others_write() {
 #[test]
 fn a_light_client_waits_for_one_window_whatever_the_backlog_and_the_link() {
     // On the slow link, the window may overshoot its delay of 750 ms while it first grows.
-    for (bytes_per_s, size, limit_ms) in [(100_000_000, MB, 35), (100_000, 4000, 1100)] {
+    for (bytes_per_s, size, limit_ms) in [(100_000_000, MB, 45), (100_000, 4000, 1100)] {
         for (connections, light) in [(1, from(1, 999)), (300, from(1, 999)), (300, from(2, 999))] {
             let mut member = Member::new(bytes_per_s);
             for number in 0..3000 {

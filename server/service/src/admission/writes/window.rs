@@ -10,7 +10,6 @@ use tenure_net::{DelayControl, DelaySample};
 use tenure_store::Cost;
 
 use super::long_writes::LONG_BYTES;
-use crate::admission::slots::Limits;
 
 /// The largest window. It fills a TCP connection with Linux's default buffers at any distance.
 pub(super) const MAX_BYTES: usize = 4 << 20;
@@ -20,9 +19,6 @@ const QUEUE_BYTES: usize = 1 << 20;
 const INITIAL_BYTES: usize = 64 << 10;
 /// The smallest window. Those of five members together take under two seconds at 100 kbit/s.
 const MIN_BYTES: usize = 4 << 10;
-/// The largest reserve, and the number of tenants whose allowances it covers.
-const RESERVE_BYTES: usize = 512 << 10;
-const RESERVE_TENANTS: usize = 8;
 /// The share of the window that each write takes in addition to its cost.
 const WRITE_BYTES: usize = 512;
 /// The weight of apply. Several threads share the work for an entry's bytes, but all later writes
@@ -33,13 +29,11 @@ const MARGIN_BYTES: u64 = 32 << 10;
 
 const _: () = assert!(WRITE_BYTES < MIN_BYTES && MIN_BYTES < INITIAL_BYTES);
 const _: () = assert!(INITIAL_BYTES < QUEUE_BYTES && QUEUE_BYTES < MAX_BYTES);
-const _: () = assert!(2 * RESERVE_BYTES <= QUEUE_BYTES);
-// A tenant that writes one key with an uncertain cost still gets the reserve.
-const _: () = assert!(WRITE_BYTES + (MARGIN_BYTES as usize) < RESERVE_BYTES / RESERVE_TENANTS);
+// A write that fits the queue is not long, and several uncertain ones fit it.
+const _: () = assert!(QUEUE_BYTES < LONG_BYTES && (MARGIN_BYTES as usize) < QUEUE_BYTES);
 // The leader refuses no write of seven members. The last write of a window may exceed it.
 const _: () = assert!(
-    7 * (MAX_BYTES + RESERVE_BYTES + 2 * LONG_BYTES)
-        <= tenure_raft::Options::DEFAULT_MAX_UNCOMMITTED_BYTES
+    7 * (MAX_BYTES + 2 * LONG_BYTES) <= tenure_raft::Options::DEFAULT_MAX_UNCOMMITTED_BYTES
 );
 
 /// Returns the share of the window that a write takes while it is in flight.
@@ -60,10 +54,8 @@ impl Window {
         Window { bytes: INITIAL_BYTES, target_delay: election_timeout * 3 / 4 }
     }
 
-    /// Returns the window with its reserve, which a slow link shrinks too.
-    pub(super) fn limits(&self) -> Limits {
-        let reserve = RESERVE_BYTES.min(self.bytes / 2);
-        Limits { capacity: self.bytes, reserve, allowance: reserve / RESERVE_TENANTS }
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Follows the delay of a write that has completed with this whole `latency`.
