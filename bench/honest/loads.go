@@ -22,7 +22,8 @@ var etcdLoads = []load{
 	{Name: "bulk-txns", About: "40 transactions of 128 puts, 8 at a time", prepare: bulkTxns},
 	{Name: "compare-txns", About: "64 transactions of 50 comparisons and puts", prepare: compareTxns},
 	{Name: "range-guards", About: "200 puts at once that each compare a range", prepare: rangeGuards},
-	{Name: "range-deletes", About: "10 deletes of 1,000 keys at once", prepare: rangeDeletes},
+	{Name: "range-deletes", About: "10 deletes of 1,000 keys at once", prepare: rangeDeletes(10, 1000)},
+	{Name: "long-deletes", About: "2 deletes of 12,000 keys at once", prepare: rangeDeletes(2, 12_000)},
 	{Name: "revocations", About: "20 revocations of 1,100 keys at once", prepare: revocations(20, 40, 1100)},
 	{Name: "departures", About: "400 revocations of one key at once", prepare: revocations(400, 0, 1)},
 	{Name: "renewals", About: "200 renewals at once", prepare: renewals},
@@ -102,13 +103,14 @@ func rangeGuards(r run) func() {
 	})
 }
 
-func rangeDeletes(r run) func() {
-	const keys = 1000
-	c, total := r.client(), 10*r.scale
-	r.fill(c, 0, total*keys, "v")
-	return requests(total, total, func(n int) error {
-		return errorOf(c.Delete(usual(), r.key(n*keys), etcd.WithRange(r.key((n+1)*keys))))
-	})
+func rangeDeletes(ranges, keys int) func(run) func() {
+	return func(r run) func() {
+		c, total := r.client(), ranges*r.scale
+		r.fill(c, 0, total*keys, "v")
+		return requests(total, total, func(n int) error {
+			return errorOf(c.Delete(usual(), r.key(n*keys), etcd.WithRange(r.key((n+1)*keys))))
+		})
+	}
 }
 
 // revocations revokes leases with `keys` keys each, and leaves `kept` more of them.

@@ -51,6 +51,14 @@ var loads = []load{
 		crowds:  []crowd{repeat(1, 2, 64, createNext), rangeComparisons},
 		refusal: tooManyOps,
 	}, {
+		Name: "compare-behind", About: "comparisons of an empty range, behind a write that fills it",
+		crowds: []crowd{
+			repeat(1, 1, 1, send(tree([]int{20, 20, 20}, func(n int) any {
+				return &pb.PutRequest{Key: keyAt(small, n)}
+			}), all(small).delete())),
+			repeat(1, 4, 64, send(txn(all(small).compareVersions(32), idleDelete))),
+		},
+	}, {
 		Name: "delete-ranges", About: "deletes of 100,000 keys, which are put again",
 		prepare: []action{smallKeys},
 		crowds:  []crowd{repeat(1, 1, 1, destroy(all(small).delete(), smallKeys))},
