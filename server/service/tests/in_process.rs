@@ -15,7 +15,8 @@ use tenure_service::{
 };
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{
-    LeaseCommand, PutRequest, ROOT, RangeRequest, Rejection, UserCommand, UserRejection,
+    Caller, LeaseCommand, Proof, PutRequest, QuotaCommand, QuotaLimits, ROOT, RangeRequest,
+    Rejection, UserCommand, UserRejection,
 };
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -112,6 +113,22 @@ fn a_lock_passes_on_in_order_and_skips_cancelled_and_expired_waiters() {
         let last = last.await.unwrap().unwrap();
         assert_eq!(last.revision, released.unwrap().revision);
         assert_eq!(last.claim.fencing_token, first.claim.fencing_token + 3);
+    });
+}
+
+#[test]
+fn a_lock_that_is_cancelled_before_its_admission_is_never_written() {
+    run(Options::default(), async |service| {
+        let lease = grant(service, 600).await;
+        let limits = QuotaLimits { count: None, bytes: Some(1000) };
+        service.execute(QuotaCommand::SetRate("ann".into(), limits), 0).await.unwrap();
+        let ann = service
+            .with_caller(Some(Caller::User { name: "ann".into(), proof: Proof::Certificate }));
+        let debt = PutRequest { value: vec![0; 30_000].into(), ..put("k", 0) };
+        let revision = ann.execute(debt, 0).await.unwrap().revision;
+        assert!(timeout(SECOND, ann.lock(LOCK, lease, Bytes::new())).await.is_err());
+        sleep(60 * SECOND).await;
+        assert_eq!(service.status().await.unwrap().revision, revision);
     });
 }
 

@@ -1,4 +1,4 @@
-//! The KV self. Each handler validates the request, passes it to the service, converts any
+//! The KV service. Each handler validates the request, passes it to the service, converts any
 //! error, and adds the response header.
 
 use prost::Message;
@@ -8,9 +8,10 @@ use tenure_kv::ReadPoint;
 use tenure_service::MAX_INLINE_READ;
 use tenure_service::activity::Class;
 use tenure_service::admission::fair_queue::Permit;
+use tenure_service::admission::memory_budget::Reservation;
 use tenure_store::{
-    Access, Cost, HasValues, RangeRequest, Rejection, ResponseOp, Selection, Snapshot, SortTarget,
-    TxnRequest, TxnResponse,
+    Access, Cost, HasValues, RangeRequest, Rejection, RequestOp, ResponseOp, Selection, Snapshot,
+    SortTarget, TxnRequest, TxnResponse,
 };
 use tonic::{Request, Response, Status};
 
@@ -25,7 +26,7 @@ use crate::handle::{Executed, Handle};
 use crate::services::range_chunks::{ChunkStream, RangeChunks};
 use crate::services::shared_ranges::{MAX_SHARED_BYTES, SharedRanges};
 
-/// The handlers of the KV self.
+/// The handlers of the KV service.
 #[derive(Clone)]
 pub(crate) struct KvService {
     pub(crate) handle: Handle,
@@ -35,6 +36,8 @@ pub(crate) struct KvService {
 /// Maximum number of keys that the comparisons of a read-only transaction may examine in total: a
 /// few seconds of work.
 const MAX_COMPARED_KEYS: usize = 1 << 26;
+/// The memory of a decoded transaction that is not charged to its client on its own.
+const INCLUDED_DECODED_BYTES: usize = 4 << 10;
 
 impl KvService {
     /// Loads the on-disk values of a small response into memory.
@@ -194,6 +197,7 @@ impl KvService {
         } else {
             Box::pin(self.decode_large_txn(request)).await?
         };
+        let _decoded = self.reserve_decoded(&request)?;
         if request.is_read_only() && once.is_none() {
             return self.read_txn(request).await;
         }
@@ -233,6 +237,16 @@ impl KvService {
             Ok((request, size_bytes))
         });
         decoded.await.map_err(|_| ApiError::Stopped)?
+    }
+
+    /// Charges the client for a decoded transaction, which may be twenty times as large as its
+    /// message, unless the fixed charge for a request covers it.
+    fn reserve_decoded(&self, txn: &TxnRequest) -> Result<Option<Reservation>, Status> {
+        let bytes = decoded_bytes(txn);
+        let context = self.handle.service.context();
+        let reserved = (bytes > INCLUDED_DECODED_BYTES).then(|| context.reservation()).flatten();
+        reserved.iter().try_for_each(|reserved| reserved.take(bytes)).map_err(to_status)?;
+        Ok(reserved)
     }
 
     /// Executes a read-only transaction, which does not go through the log.
@@ -376,6 +390,17 @@ fn decode_txn(UndecodedTxn(bytes): UndecodedTxn) -> Result<(TxnRequest, usize), 
         pb::TxnRequest::decode(bytes).map_err(|error| Status::internal(error.to_string()))?;
     let size_bytes = request.encoded_len();
     Ok((request.into_store(), size_bytes))
+}
+
+/// Returns the memory of a transaction's operations, without their keys and values.
+fn decoded_bytes(txn: &TxnRequest) -> usize {
+    let bytes_of = |operation: &RequestOp| {
+        let nested_bytes =
+            if let RequestOp::Txn(nested) = operation { decoded_bytes(nested) } else { 0 };
+        size_of::<RequestOp>() + nested_bytes
+    };
+    let operations = txn.success.iter().chain(&txn.failure);
+    size_of_val(&txn.compare[..]) + operations.map(bytes_of).sum::<usize>()
 }
 
 /// Reads a range's key-value pairs on the current task, if the range is small. Returns `None` if it

@@ -74,7 +74,7 @@ impl FairQueue {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a free permit. Nobody is passed over, because requests wait only without capacity.
+    /// Returns a free permit. While any request waits, only the reserve can have one.
     fn take(&self, state: &mut State, demand: Demand) -> Option<Permit> {
         let Demand { client, may_use_reserve } = demand;
         let is_from_reserve = state.capacity == 0;

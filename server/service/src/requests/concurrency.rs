@@ -117,9 +117,14 @@ impl LockWaiter {
         response: &mut oneshot::Sender<Result<HeldLock, Error>>,
     ) -> Result<HeldLock, Error> {
         if self.has_own_lease {
-            (self.lease, _) = self.service.grant(0, OWN_LEASE_TTL_S, None).await?.response;
+            // A lease that is granted after the caller has left has no key, and expires.
+            (self.lease, _) = tokio::select! {
+                biased;
+                granted = self.service.grant(0, OWN_LEASE_TTL_S, None) => granted?.response,
+                () = response.closed() => return Err(Error::Canceled),
+            };
         }
-        let mut claim = match self.claim_surely().await {
+        let mut claim = match self.claim_surely(response.closed()).await {
             Ok(claim) => claim,
             Err(error) => {
                 // The claim may have been written in spite of the error.
@@ -137,7 +142,7 @@ impl LockWaiter {
                 Ok(true) => return Ok(claim),
                 // The claim is gone: its lease has ended, or an earlier, cancelled call with the
                 // same lease has withdrawn it.
-                Ok(false) => claim = self.claim().await.map_err(as_expired)?,
+                Ok(false) => claim = self.claim(pending()).await.map_err(as_expired)?,
                 Err(error) => {
                     self.withdraw(&claim.claim).await;
                     return Err(error);
@@ -148,18 +153,18 @@ impl LockWaiter {
 
     /// Writes the waiter's key to the lock's queue, and retries if the outcome is unknown, so that
     /// the client does not leave behind a key that it does not know about.
-    async fn claim_surely(&self) -> Result<HeldLock, Error> {
-        match self.claim().await {
-            Err(error) if is_unknown(&error) => self.with_retries(|| self.claim()).await,
+    async fn claim_surely(&self, canceled: impl Future<Output = ()>) -> Result<HeldLock, Error> {
+        match self.claim(canceled).await {
+            Err(error) if is_unknown(&error) => self.with_retries(|| self.claim(pending())).await,
             outcome => outcome,
         }
     }
 
     /// Writes the waiter's key to the lock's queue, without retrying. If the key already exists, it
     /// keeps its position.
-    async fn claim(&self) -> Result<HeldLock, Error> {
+    async fn claim(&self, canceled: impl Future<Output = ()>) -> Result<HeldLock, Error> {
         let request = lock::enqueue(&self.name, self.lease, self.value.clone());
-        let written = self.recorded("LockEnqueue", size_bytes(&request), request).await?;
+        let written = self.recorded("LockEnqueue", size_bytes(&request), request, canceled).await?;
         let revision = written.revision;
         Ok(HeldLock { claim: Claim::from_response(written.response, revision), revision })
     }
@@ -282,7 +287,8 @@ impl LockWaiter {
             self.end_own_lease().await;
         } else if claim.is_unheld() || self.waits(claim).await {
             let withdrawal = claim.withdrawal();
-            let _ = self.recorded("LockWithdraw", size_bytes(&withdrawal), withdrawal).await;
+            let _ =
+                self.recorded("LockWithdraw", size_bytes(&withdrawal), withdrawal, pending()).await;
         }
     }
 
@@ -296,16 +302,18 @@ impl LockWaiter {
     async fn end_own_lease(&self) {
         if self.has_own_lease && self.lease != 0 {
             let revoke = LeaseCommand::Revoke { id: self.lease };
-            let _ = self.recorded("LeaseRevoke", 0, revoke).await;
+            let _ = self.recorded("LeaseRevoke", 0, revoke, pending()).await;
         }
     }
 
     /// Gives a write a record of its own, because the call may wait for long, or have ended.
+    /// If `canceled` completes while the write still waits for its admission, it is not executed.
     async fn recorded<R: Operation>(
         &self,
         call: &'static str,
         size_bytes: usize,
         request: R,
+        canceled: impl Future<Output = ()>,
     ) -> Result<Executed<R::Output>, Error> {
         let origin = self.service.context().origin();
         let mut recording =
@@ -314,7 +322,15 @@ impl LockWaiter {
         let shared = SharedRecording::new(recording);
         let mut service = self.service.clone();
         service.context_mut().recording = Some(shared.clone());
-        let result = Box::pin(service.execute(request, size_bytes)).await;
+        let mut write = Box::pin(service.execute(request, size_bytes));
+        let result = tokio::select! {
+            biased;
+            result = &mut write => result,
+            () = canceled => {
+                let is_admitted = shared.lock().admitted.is_some();
+                if is_admitted { write.await } else { Err(Error::Canceled) }
+            }
+        };
         let mut recording = shared.lock();
         match &result {
             Ok(_) => recording.succeed(),

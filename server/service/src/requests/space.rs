@@ -44,8 +44,7 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// Fails unless the caller may read all keys with the query's prefix, or if too many scans
-    /// wait.
+    /// Fails unless the caller may read all keys with the query's prefix.
     pub async fn space(&self, query: Query) -> Result<SpaceReport, Error> {
         self.note(|record| record.key = Bytes::copy_from_slice(&query.prefix));
         let permit = self.pool().hash_permit(self.client_id()).await;

@@ -10,8 +10,9 @@ use h2::client::{ResponseFuture, SendRequest};
 use tenure_api::pb::etcdserverpb::request_op::Request;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
 use tenure_api::pb::etcdserverpb::{
-    AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest,
-    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
+    AuthenticateRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
+    LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
+    WatchRequest,
 };
 use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, JoinSet};
@@ -318,6 +319,21 @@ async fn large_writes_of_one_client_do_not_starve_other_writes() {
             assert_served(member).await;
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "overload"]
+async fn waiting_transactions_of_many_operations_stay_within_the_memory_budget() {
+    let mut cluster = Cluster::with_flags(1, &[BUDGET]).await;
+    let txn = |request, count| {
+        let success = vec![RequestOp { request: Some(request) }; count];
+        TxnRequest { success, ..TxnRequest::default() }
+    };
+    let delete = DeleteRangeRequest { key: "k".into(), ..DeleteRangeRequest::default() };
+    let deletes = txn(Request::RequestDeleteRange(delete), 63);
+    let data = framed(&txn(Request::RequestTxn(txn(Request::RequestTxn(deletes), 32)), 32));
+    let greed = GreedyClient { path: "/etcdserverpb.KV/Txn", data, is_whole: true, requests: 30 };
+    assert_others_are_served(&mut cluster, greed, 12).await;
 }
 
 #[tokio::test]

@@ -154,12 +154,17 @@ impl Controller {
             self.window.on_completed(sample, latency);
             self.queue.capacity = self.window.bytes();
         }
-        let counted = self.settle(now, &admitted.write, outcome).as_ref().map_or(0, share_bytes);
         let write = &admitted.write;
+        self.settle(now, write, outcome);
+        let counted = match outcome {
+            Outcome::Executed(work) => share_bytes(&write.estimate.settled(work)),
+            Outcome::Unknown => write.share_bytes,
+            Outcome::NotExecuted => 0,
+        };
         self.queue_of(write).release(write.client, write.share_bytes, counted);
         if let Outcome::Executed(work) = outcome {
             self.executed_at = now;
-            if counted > LONG_BYTES {
+            if counted.min(write.share_bytes) > LONG_BYTES {
                 let taken = latency.saturating_sub(measured.base);
                 self.long.on_executed(now, work, taken, measured.applied);
             }
@@ -203,18 +208,15 @@ impl Controller {
         self.rates.set_table(now, table);
     }
 
-    /// Charges a write what it finally owes, and returns that: its counted work, the size of its
-    /// request if the work is unknown, and nothing if it was not executed.
-    fn settle(&mut self, now: Instant, write: &Write, outcome: Outcome) -> Option<Cost> {
+    /// Charges a write's rates what it finally owes.
+    fn settle(&mut self, now: Instant, write: &Write, outcome: Outcome) {
+        let Some(payment) = &write.payment else { return };
         let cost = match outcome {
             Outcome::Executed(work) => Some(write.estimate.settled(work)),
-            Outcome::Unknown => Some(write.estimate.settled(Work::default())),
+            Outcome::Unknown => Some(payment.request()),
             Outcome::NotExecuted => None,
         };
-        if let Some(payment) = &write.payment {
-            self.rates.settle(now, payment, cost.as_ref());
-        }
-        cost
+        self.rates.settle(now, payment, cost.as_ref());
     }
 
     /// Takes a write through its remaining rates and into the window, or queues it on the way.

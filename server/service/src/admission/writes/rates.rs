@@ -56,6 +56,11 @@ impl Payment {
         (!is_free).then(|| Payment { bill, estimate, charges: Vec::new() })
     }
 
+    /// The cost that follows from the request alone.
+    pub(super) fn request(&self) -> Cost {
+        self.bill.request
+    }
+
     fn next_account(&self) -> Option<&AccountId> {
         self.bill.accounts.get(self.charges.len())
     }

@@ -236,6 +236,18 @@ fn long_writes_leave_gaps_only_while_others_write() {
 }
 
 #[test]
+fn writes_that_are_longer_than_their_estimates_do_not_starve_the_long_ones() {
+    let mut member = Member::new(100_000_000);
+    let underrated = Request { outcome: Outcome::Executed(work(3 * MB)), ..put(MB) };
+    for _ in 0..500 {
+        member.send(&underrated);
+        member.send(&put(100));
+    }
+    member.run(&put(100).by(from(2, 2)), 1);
+    assert_eq!(member.delays_s(&put(1).estimated(10 * MB).by(from(2, 2)), 3)[2], Ok(0));
+}
+
+#[test]
 fn a_light_client_waits_for_one_window_whatever_the_backlog_and_the_link() {
     // On the slow link, the window may overshoot its delay of 750 ms while it first grows.
     for (bytes_per_s, size, limit_ms) in [(100_000_000, MB, 45), (100_000, 4000, 1100)] {
@@ -324,6 +336,17 @@ fn a_growth_rate_limits_only_its_prefix_and_a_higher_one_shortens_the_debt() {
     assert_eq!(member.delay_s(&put_to("/apq/k", 50_000)), 0);
     member.set_growth(10_000);
     assert_eq!(member.delay_s(&put_to("/app/k", 1)), 5);
+}
+
+#[test]
+fn a_put_with_an_unknown_outcome_counts_towards_the_growth_of_its_prefix() {
+    let mut member = Member::with_rate(Some(1000), None);
+    member.set_growth(1000);
+    assert_eq!(
+        member.delay_s(&Request { outcome: Outcome::Unknown, ..put_to("/app/k", 50_000) }),
+        7
+    );
+    assert_eq!(member.delay_s(&put_to("/app/k", 1)), 43);
 }
 
 #[test]
