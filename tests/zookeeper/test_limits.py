@@ -105,6 +105,11 @@ def large_multi_read(session):
     assert_same(children, [names])
     assert_same([data for data, _ in znodes], names)
     assert ping.opcode == wire.PING
+    # Tenure serves this many reads on another thread.
+    reads = [(wire.GET_DATA, "/none", False), (wire.GET_DATA, b"/few/" + names[0], False)]
+    [response] = session.exchange(wire.multi(wire.MULTI_READ, reads + reads[:1] * 2000))
+    missing, (data, _), *others = [result for _, _, result in response.body]
+    assert (missing, data, others) == (wire.NO_NODE, names[0], [wire.NO_NODE] * 2000)
 
 
 WORKLOADS = [large_znodes, long_multis, many_identities, long_lists, large_multi_read]

@@ -27,7 +27,8 @@ mod request;
 mod watches;
 
 pub use processor::{Processor, Renewal, Usage};
-pub use request::{Output, Read, Request, Response, SetWatches};
+pub use reads::serve_deferred;
+pub use request::{DeferredReads, Output, Read, Request, Response, SetWatches};
 pub use watches::WatchKinds;
 
 #[cfg(test)]

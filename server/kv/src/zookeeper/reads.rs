@@ -5,17 +5,44 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_store::znodes::{Access, Code, EventType, MAX_CHECKED_ACL_BYTES, Node, Tree, perms};
 
-use super::request::{Read, Response, SetWatches};
+use super::request::{DeferredReads, Read, Response, SetWatches};
 use super::watches::{WatchKinds, Watches};
 
 /// The number of watches that are restored in one step, which takes a few milliseconds.
 const RESTORED_WATCHES: usize = 4 << 10;
 /// The size of the checked ACLs that ends a step of restoring watches.
 const RESTORED_ACL_BYTES: usize = 256 << 10;
+/// The number of operations up to which a multi-read takes at most about a millisecond.
+const MAX_IMMEDIATE_READS: usize = 1024;
 
 /// A function that finds the event which a watch has missed, from the watch's znode and the last
 /// zxid that the client has seen.
 type MissedEvent = fn(Option<&Node>, i64) -> Option<EventType>;
+
+/// Whether a multi-read takes long, and can be served later because it sets no watch.
+pub(super) fn is_deferred(reads: &[Read]) -> bool {
+    let is_pure = |read: &Read| {
+        matches!(read, Read::GetData { watch: false, .. } | Read::GetChildren { watch: false, .. })
+    };
+    reads.len() > MAX_IMMEDIATE_READS && reads.iter().all(is_pure)
+}
+
+/// Returns the results of a [`Response::Deferred`], as they were when it was made.
+///
+/// # Errors
+///
+/// As for any multi-read, although its operations have their own results.
+pub fn serve_deferred(deferred: DeferredReads) -> Result<Response, Code> {
+    let mut reading = ReadContext {
+        tree: &deferred.tree,
+        watches: &mut Watches::default(),
+        connection: 0,
+        session: 0,
+        access: &mut Access::new(&deferred.identities),
+        missed: Vec::new(),
+    };
+    reading.serve(Read::Multi(deferred.reads))
+}
 
 /// The context in which one read is served.
 pub(super) struct ReadContext<'a, 'b> {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tenure_store::znodes::{Code, EventType, Node, Refusal, Session, Tree, Write, WriteResult};
+use tenure_store::znodes::{
+    Code, EventType, Identity, Node, Refusal, Session, Tree, Write, WriteResult,
+};
 
 use super::watches::{WatchKinds, Watches};
 
@@ -110,8 +112,18 @@ pub enum Response {
     Ephemerals(Arc<Tree>, i64, Bytes),
     /// The result of each operation of a successful multi, or of a multi-read.
     Results(Vec<Result<Response, Code>>),
+    /// A long multi-read, which the caller must [serve](super::serve_deferred) on another thread.
+    Deferred(Box<DeferredReads>),
     /// A multi that had no effect, because the operation at this index failed with this code.
     Aborted(usize, Code),
+}
+
+/// The operations of a multi-read that sets no watch, with all that their results depend on.
+#[derive(Debug, Clone)]
+pub struct DeferredReads {
+    pub(super) reads: Vec<Read>,
+    pub(super) tree: Arc<Tree>,
+    pub(super) identities: Arc<[Identity]>,
 }
 
 impl Response {
@@ -122,6 +134,7 @@ impl Response {
             Response::Children(tree, _)
             | Response::Descendants(tree, _)
             | Response::Ephemerals(tree, ..) => tree.size_bytes(),
+            Response::Deferred(deferred) => deferred.tree.size_bytes(),
             Response::Results(results) => {
                 results.iter().flatten().map(Response::pinned_bytes).sum()
             }
@@ -149,6 +162,7 @@ impl Response {
             Response::Children(_, node) => node.stat().num_children as usize * LISTED_BYTES,
             Response::Descendants(tree, _) => tree.node_count() * LISTED_BYTES,
             Response::Ephemerals(tree, ..) => tree.ephemeral_count() * LISTED_BYTES,
+            Response::Deferred(deferred) => deferred.reads.len() * QUEUED_BYTES,
             Response::Results(results) => results
                 .iter()
                 .map(|result| LISTED_BYTES + result.as_ref().map_or(0, Response::cost_bytes))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tenure_raft::Time;
-use tenure_store::znodes::{Acl, AclEntry, Connect, Kind, Op, TreeCommand, Write, perms};
+use tenure_store::znodes::{Acl, AclEntry, Code, Connect, Kind, Op, TreeCommand, Write, perms};
 use tenure_store::{Command, Store};
 
 use super::*;
@@ -308,5 +308,30 @@ fn costly_reads_are_served_after_their_entry_and_before_later_writes() {
         assert_eq!(member.processor.take_output(WRITER).len(), 2);
         member.apply(second);
         assert_eq!(member.processor.take_output(WRITER).len(), 1);
+    }
+}
+
+#[test]
+fn a_long_multi_read_is_served_later_from_the_tree_and_with_the_acls_of_its_time() {
+    let mut member = Member::new();
+    member.create("/open", Acl::default());
+    member.create("/closed", Acl::new(vec![AclEntry { perms: perms::WRITE, ..AclEntry::OPEN }]));
+    let [deferred, watching] = [false, true].map(|watch| {
+        let paths = ["/open", "/closed", "/later"].into_iter().cycle().take(3000);
+        let reads = paths.map(|path| Read::GetData { path: path.into(), watch }).collect();
+        member.processor.push(WATCHER, (), Request::Read(Read::Multi(reads)), 0);
+        assert!(member.processor.poll(WATCHER, Time(0), 0).is_none());
+        let Some(Output::Response { result, .. }) = member.processor.take_output(WATCHER).pop()
+        else {
+            panic!("the read has a response")
+        };
+        result
+    });
+    member.create("/later", Acl::default());
+    let Ok(Response::Deferred(deferred)) = deferred else { panic!("it sets no watch") };
+    for result in [serve_deferred(*deferred), watching] {
+        let Ok(Response::Results(results)) = result else { panic!("each read has a result") };
+        let errors: Vec<_> = results.into_iter().map(Result::err).collect();
+        assert_eq!(errors, [None, Some(Code::NoAuth), Some(Code::NoNode)].repeat(1000));
     }
 }

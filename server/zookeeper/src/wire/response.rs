@@ -1,7 +1,7 @@
 //! Encodes responses and watch events as frames.
 
 use bytes::{BufMut, Bytes};
-use tenure_kv::zookeeper::Response;
+use tenure_kv::zookeeper::{Response, serve_deferred};
 use tenure_store::znodes::{AclEntry, Code, EventType, Node, Scheme, Session};
 
 use super::jute::{put_acl_entry, put_bytes, put_frame, put_list, put_nullable, put_stat};
@@ -58,6 +58,17 @@ struct Position {
 impl Encoder {
     pub(crate) fn new(tag: Tag, zxid: i64, result: Result<Response, Code>) -> Encoder {
         Encoder { zxid: tag.zxid.unwrap_or(zxid), tag, result, position: Position::default() }
+    }
+
+    /// Whether the response has reads that must be [served](Self::serve_deferred) first.
+    pub(crate) fn is_deferred(&self) -> bool {
+        matches!(self.result, Ok(Response::Deferred(_)))
+    }
+
+    /// Serves the deferred reads of the response, if it has any. That may take long.
+    pub(crate) fn serve_deferred(self) -> Encoder {
+        let Ok(Response::Deferred(deferred)) = self.result else { return self };
+        Encoder { result: serve_deferred(*deferred), ..self }
     }
 
     /// Appends the whole frame and returns `true` if the response is no longer than about
@@ -234,6 +245,7 @@ fn put_body(
             let first = next.take().unwrap_or_else(|| prefix.clone());
             return put_names(paths(first).map(|path| &path[..]), next, end, out);
         }
+        Response::Deferred(_) => unreachable!("the reads are served before they are encoded"),
         Response::Empty | Response::Results(_) | Response::Aborted(..) => {}
     }
     true

@@ -8,8 +8,8 @@ use tenure_store::znodes::{Access, Identity, Node, Tree, Write};
 
 use super::{Connection, MAX_BATCH_BYTES, Pending};
 use crate::zookeeper::event_log::Backlog;
-use crate::zookeeper::reads::ReadContext;
-use crate::zookeeper::request::{Output, Read, Request};
+use crate::zookeeper::reads::{ReadContext, is_deferred};
+use crate::zookeeper::request::{DeferredReads, Output, Read, Request, Response};
 use crate::zookeeper::watches::Watches;
 
 /// Backpressure limit: a connection's requests are not served while this many bytes of its
@@ -113,10 +113,17 @@ impl<T> Connection<T> {
         if !is_finished {
             return false;
         }
-        let Pending { tag, request: Request::Read(read), bytes, .. } = self.pop() else {
+        let Pending { tag, request: Request::Read(read), bytes, identities, .. } = self.pop()
+        else {
             unreachable!("the oldest request is a read")
         };
-        let result = reading.serve(read);
+        let result = match read {
+            Read::Multi(reads) if is_deferred(&reads) => {
+                let deferred = DeferredReads { reads, tree: tree.clone(), identities };
+                Ok(Response::Deferred(Box::new(deferred)))
+            }
+            read => reading.serve(read),
+        };
         // Count the request's size as output, because its tag may hold the body of the response.
         self.output_bytes += bytes + reading.access.checked_bytes() - checked_bytes;
         self.send(position, Output::Response { tag, zxid: tree.zxid(), result });

@@ -158,7 +158,7 @@ impl Connection {
                 Output::Response { tag: Context { tag, recording, .. }, zxid, result } => {
                     let is_slow = is_large && !matches!(result, Ok(Response::Node(_)));
                     let encoder = Encoder::new(tag, zxid, result);
-                    if is_slow || !encoder.put_short(&mut self.out) {
+                    if is_slow || encoder.is_deferred() || !encoder.put_short(&mut self.out) {
                         self.encode_large(encoder).await.map_err(io::Error::other)?;
                     }
                     // Even an unfinished frame begins with its whole length.
@@ -181,11 +181,12 @@ impl Connection {
     /// Encodes a response on the blocking pool. If the response is too long to encode at once, only
     /// the frame's length and header are encoded, and the encoder is stored in `unfinished` to
     /// produce the rest.
-    async fn encode_large(&mut self, mut encoder: Encoder) -> Result<(), Error> {
+    async fn encode_large(&mut self, encoder: Encoder) -> Result<(), Error> {
         let pool = self.server.service.pool();
         let mut out = std::mem::take(&mut self.out);
         let permit = pool.read_permit(self.records.service.client_id()).await;
         let job = pool.run_read(permit, move |_| {
+            let mut encoder = encoder.serve_deferred();
             let unfinished = (!encoder.put_short(&mut out)).then(|| {
                 encoder.put_start(&mut out);
                 encoder
