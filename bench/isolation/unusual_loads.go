@@ -39,7 +39,7 @@ var unusualLoads = []load{
 		prepare: []action{keys(small, 64, 400)},
 		crowds:  []crowd{repeat(1, 64, 64, send(all(small).get()))},
 	}, {
-		Name: "small-txns", About: "2,048 concurrent read-only transactions of 15 kB",
+		Name: "small-txns", About: "2,048 concurrent nested transactions of 15 kB, which go through the log",
 		crowds: []crowd{repeat(1, 32, 64, invoke(kv+"Txn", func() proto.Message {
 			return tree([]int{10, 10, 9}, func(int) any { return single("/noisy/").get() })
 		}))},

@@ -15,7 +15,7 @@ use tokio::time::{Duration, Instant};
 use super::WriteId;
 use super::bill::{Bill, RateTable};
 use super::long_writes::{LONG_BYTES, LongWrites};
-use super::queue::Queue;
+use super::queue::{Queue, Slot};
 use super::rates::{Payment, Rates, Wait};
 use super::window::{Window, share_bytes};
 use crate::admission::client_id::ClientId;
@@ -33,6 +33,7 @@ pub(super) struct Write {
 /// A write that may be proposed, and must then be [completed](Controller::complete).
 pub(super) struct Admitted {
     write: Write,
+    slot: Slot,
     /// The times at which its rates and the window have let the write pass.
     pub(super) paid_at: Instant,
     pub(super) at: Instant,
@@ -105,7 +106,7 @@ impl Controller {
         let window = Window::new(election_timeout);
         Controller {
             rates: Rates::default(),
-            queue: Queue::new(window.bytes()),
+            queue: Queue::new(window.bytes(), window.reserve_bytes()),
             window,
             long: LongWrites::new(),
             waiting: BTreeMap::new(),
@@ -151,8 +152,9 @@ impl Controller {
                 delay: latency.saturating_sub(measured.base + measured.local),
                 base_delay: measured.base,
             };
-            self.window.on_completed(sample, latency);
+            self.window.on_completed(sample, latency, measured.local);
             self.queue.capacity = self.window.bytes();
+            self.queue.reserve = self.window.reserve_bytes();
         }
         let write = &admitted.write;
         self.settle(now, write, outcome);
@@ -161,7 +163,7 @@ impl Controller {
             Outcome::Unknown => write.share_bytes,
             Outcome::NotExecuted => 0,
         };
-        self.queue_of(write).release(write.client, write.share_bytes, counted);
+        self.queue_of(write).release(&admitted.slot, counted);
         if let Outcome::Executed(work) = outcome {
             self.executed_at = now;
             if counted.min(write.share_bytes) > LONG_BYTES {
@@ -181,10 +183,10 @@ impl Controller {
                 return Some((id, Ok(admitted)));
             }
         }
-        if let Some(id) = self.queue.pop().or_else(|| self.long.queue.pop()) {
+        if let Some((id, slot)) = self.queue.pop().or_else(|| self.long.queue.pop()) {
             let Waiting { write, place, .. } = self.take_waiting(id);
             let Place::Window { paid_at, .. } = place else { unreachable!("it was in that queue") };
-            return Some((id, Ok(self.admit(now, write, paid_at))));
+            return Some((id, Ok(self.admit(now, write, slot, paid_at))));
         }
         self.expire(now).map(|(id, limit)| (id, Err(limit)))
     }
@@ -234,8 +236,9 @@ impl Controller {
             self.put_waiting(id, Waiting { write, place: Place::Rate(ticket), expires });
             return None;
         }
-        let Some(ticket) = self.queue_of(&write).push(id, write.client, write.share_bytes) else {
-            return Some(self.admit(now, write, now));
+        let ticket = match self.queue_of(&write).push(id, write.client, write.share_bytes) {
+            Ok(slot) => return Some(self.admit(now, write, slot, now)),
+            Err(ticket) => ticket,
         };
         let place = Place::Window { ticket, paid_at: now };
         self.put_waiting(id, Waiting { write, place, expires: Some(now + self.request_timeout) });
@@ -246,8 +249,8 @@ impl Controller {
         if write.share_bytes > LONG_BYTES { &mut self.long.queue } else { &mut self.queue }
     }
 
-    fn admit(&self, now: Instant, write: Write, paid_at: Instant) -> Admitted {
-        Admitted { write, paid_at, at: now, in_flight_bytes: self.in_flight_bytes() }
+    fn admit(&self, now: Instant, write: Write, slot: Slot, paid_at: Instant) -> Admitted {
+        Admitted { write, slot, paid_at, at: now, in_flight_bytes: self.in_flight_bytes() }
     }
 
     /// Refuses a write that is in excess of its rate, or that waits while no write is executed.

@@ -32,7 +32,7 @@ pub(super) struct LongWrites {
 
 impl LongWrites {
     pub(super) fn new() -> LongWrites {
-        LongWrites { queue: Queue::new(1), gap_ends: None, applied: 0 }
+        LongWrites { queue: Queue::new(1, 0), gap_ends: None, applied: 0 }
     }
 
     /// Begins the gap after a write whose counted `work` was long. It has `taken` this time beyond

@@ -266,6 +266,18 @@ fn a_light_client_waits_for_one_window_whatever_the_backlog_and_the_link() {
 }
 
 #[test]
+fn a_light_tenant_is_admitted_while_others_hold_the_window() {
+    let mut member = Member::new(1000);
+    for _ in 0..10 {
+        member.send(&put(MB));
+    }
+    member.send(&put(100).by(from(1, 2)));
+    assert_eq!(member.waiting.len(), 10);
+    member.send(&put(100).by(from(2, 3)));
+    assert_eq!(member.waiting.len(), 10);
+}
+
+#[test]
 fn hosts_get_equal_shares_whatever_their_connections() {
     let mut member = Member::new(100_000_000);
     for connection in 0..300 {

@@ -33,7 +33,8 @@ const _: () = assert!(INITIAL_BYTES < QUEUE_BYTES && QUEUE_BYTES < MAX_BYTES);
 const _: () = assert!(QUEUE_BYTES < LONG_BYTES && (MARGIN_BYTES as usize) < QUEUE_BYTES);
 // The leader refuses no write of seven members. The last write of a window may exceed it.
 const _: () = assert!(
-    7 * (MAX_BYTES + 2 * LONG_BYTES) <= tenure_raft::Options::DEFAULT_MAX_UNCOMMITTED_BYTES
+    7 * (MAX_BYTES + QUEUE_BYTES / 2 + 2 * LONG_BYTES)
+        <= tenure_raft::Options::DEFAULT_MAX_UNCOMMITTED_BYTES
 );
 
 /// Returns the share of the window that a write takes while it is in flight.
@@ -58,9 +59,17 @@ impl Window {
         self.bytes
     }
 
-    /// Follows the delay of a write that has completed with this whole `latency`.
-    pub(super) fn on_completed(&mut self, sample: DelaySample, latency: Duration) {
-        let unqueued = sample.base_delay.div_duration_f64(latency).min(1.0);
+    /// The size of the reserve beyond the window, which a slow link shrinks too.
+    pub(super) fn reserve_bytes(&self) -> usize {
+        self.bytes.min(QUEUE_BYTES) / 2
+    }
+
+    /// Follows the delay of a write that has completed with this whole `latency`, of which it has
+    /// spent the time `local` waiting for this member itself.
+    pub(super) fn on_completed(&mut self, sample: DelaySample, latency: Duration, local: Duration) {
+        // The base delay rises on a busy member, where more writes would only wait to be applied.
+        let unqueued_time = sample.base_delay.min(latency.saturating_sub(local));
+        let unqueued = unqueued_time.div_duration_f64(latency).min(1.0);
         let max_bytes =
             MAX_BYTES.min((sample.in_flight_bytes as f64 * unqueued) as usize + QUEUE_BYTES);
         // On a long link, TCP takes a round trip to repair each loss, which is no sign of a queue.
