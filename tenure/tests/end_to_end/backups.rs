@@ -3,9 +3,13 @@
 use std::fs;
 use std::path::Path;
 use std::process::Output;
+use std::time::Duration;
 
 use tempfile::TempDir;
+use tenure_api::pb::etcdserverpb::SnapshotRequest;
+use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
 
+use crate::client::stream_channel;
 use crate::cluster::Cluster;
 use crate::eventually;
 use crate::http;
@@ -293,4 +297,27 @@ async fn a_member_without_a_quorum_replaces_a_snapshot_only_with_the_flag() {
     assert_eq!(fs::read(&file).expect("a file"), b"earlier");
     run(&[&save[..], &["--allow-stale"]].concat()).await.expect("a snapshot");
     run(&["snapshot", "status", save[2]]).await.expect("it is valid");
+}
+
+#[tokio::test]
+async fn snapshots_that_are_not_read_delay_no_other() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let member = &cluster.members[0];
+    // More than the buffers of a transfer hold.
+    for number in 0..5 {
+        member.client().put(&number.to_string(), &"v".repeat(1_000_000)).await.expect("a put");
+    }
+    let mut unread = Vec::new();
+    for _ in 0..12 {
+        let mut maintenance = MaintenanceClient::new(stream_channel(member.client_port));
+        let call = maintenance.snapshot(SnapshotRequest {});
+        let began = tokio::time::timeout(Duration::from_secs(20), call).await.expect("no wait");
+        unread.push(began.expect("a stream").into_inner());
+    }
+    let mut last = unread.pop().expect("a stream");
+    let mut bytes = 0;
+    while let Some(chunk) = last.message().await.expect("a chunk") {
+        bytes += chunk.blob.len();
+    }
+    assert!(bytes > 5_000_000, "{bytes}");
 }

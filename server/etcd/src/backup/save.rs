@@ -18,7 +18,7 @@ use tenure_bolt::{Bucket, File, Pairs};
 use tenure_kv::UnreadableValue;
 use tenure_replica::SavedKeys;
 use tenure_service::admission::fair_queue::Permit;
-use tenure_service::{Error, RequestContext};
+use tenure_service::{Error, Service};
 use tenure_store::{Event, EventKind, Revision, Snapshot, Value};
 
 use super::chunks::{self, CHUNK_BYTES, Chunks};
@@ -36,13 +36,13 @@ pub(crate) type SnapshotStream = Chunks<SnapshotResponse>;
 /// Starts a thread that sends `state` as a snapshot file, and returns the response stream.
 pub(crate) fn stream(
     permit: Permit,
-    context: &RequestContext,
+    service: &Service,
     state: Snapshot,
     keys: SavedKeys,
     raft_term: u64,
     read: ReadValue,
 ) -> Result<SnapshotStream, Error> {
-    chunks::stream(permit, context, move |send| write(&state, keys, raft_term, read, send))
+    chunks::stream(permit, service, move |send| write(&state, keys, raft_term, read, send))
 }
 
 /// Passes the snapshot file to `send` in chunks, followed by its SHA-256 checksum.

@@ -5,6 +5,7 @@
 //! is passed on from the store without a copy.
 
 use std::collections::VecDeque;
+use std::vec;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -45,9 +46,6 @@ pub(crate) enum EncodeError {
         /// A lower bound on the response's length, in bytes.
         found: usize,
     },
-    /// The transaction's reads take too long, or the call was cancelled.
-    #[error("the reads of this transaction take too long")]
-    TooMuchWork,
     /// A range is sorted by value, and one of the values cannot be read.
     #[error("{0}")]
     Unreadable(ValueError),
@@ -79,6 +77,76 @@ enum Segment {
         deferred: store::DeferredRange,
         len: usize,
     },
+}
+
+/// Prepares the response to a transaction. To compute its length, it runs the reads that the store
+/// has postponed, and can pause after each.
+pub(crate) struct TxnEncoder {
+    /// The transaction and the nested ones that have begun, each with its remaining operations.
+    open: Vec<(Chunks, vec::IntoIter<store::ResponseOp>)>,
+}
+
+impl TxnEncoder {
+    pub(crate) fn new(responder: Responder, response: store::TxnResponse) -> TxnEncoder {
+        let mut encoder = TxnEncoder { open: Vec::new() };
+        encoder.begin(responder.header(response.revision), response);
+        encoder
+    }
+
+    /// Returns the response, or `None` if `is_turn_over` after a read.
+    pub(crate) fn advance(
+        &mut self,
+        is_turn_over: &dyn Fn() -> bool,
+    ) -> Result<Option<Chunks>, EncodeError> {
+        let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
+        loop {
+            let operation = self.open.last_mut().expect("it has not ended").1.next();
+            let is_read = matches!(operation, Some(store::ResponseOp::Deferred(_)));
+            let done = match operation {
+                Some(store::ResponseOp::Range(response)) => {
+                    Chunks::from_range(header(response.revision), response).within(OP_RANGE)
+                }
+                Some(store::ResponseOp::Deferred(deferred)) => {
+                    Chunks::from_deferred_or_few(deferred)
+                        .map_err(EncodeError::Unreadable)?
+                        .within(OP_RANGE)
+                }
+                Some(store::ResponseOp::Put(response)) => {
+                    Chunks::from_put(header(response.revision), response).within(OP_PUT)
+                }
+                Some(store::ResponseOp::DeleteRange(response)) => {
+                    Chunks::from_delete(header(response.revision), response).within(OP_DELETE_RANGE)
+                }
+                Some(store::ResponseOp::Txn(response)) => {
+                    self.begin(header(response.revision), response);
+                    continue;
+                }
+                None => match self.open.pop().expect("it has not ended") {
+                    (chunks, _) if self.open.is_empty() => return Ok(Some(chunks)),
+                    (chunks, _) => chunks.within(OP_TXN),
+                },
+            };
+            let (chunks, _) = self.open.last_mut().expect("an operation is in a transaction");
+            chunks.append(done.within(TXN_RESPONSES));
+            // Stop as soon as the response is too long, without running the remaining reads.
+            *chunks = std::mem::take(chunks).bounded()?;
+            if is_read && is_turn_over() {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// The approximate memory of the prepared parts and the remaining operations, in bytes.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.open.iter().map(|(done, left)| done.held_bytes() + size_of_val(left.as_slice())).sum()
+    }
+
+    fn begin(&mut self, header: pb::ResponseHeader, response: store::TxnResponse) {
+        let store::TxnResponse { revision: _, succeeded, responses } = response;
+        let mut chunks = Chunks::default();
+        chunks.push(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
+        self.open.push((chunks, responses.into_iter()));
+    }
 }
 
 impl Chunks {
@@ -133,17 +201,6 @@ impl Chunks {
         response: store::DeleteRangeResponse,
     ) -> Result<Chunks, EncodeError> {
         Chunks::from_delete(responder.header(response.revision), response).bounded()
-    }
-
-    /// Prepares the response to a transaction. To compute its length, runs the reads that the store
-    /// has postponed until the response is needed. Fails if `is_over`, which is called before each
-    /// such read, returns true.
-    pub(crate) fn txn(
-        responder: Responder,
-        response: store::TxnResponse,
-        is_over: &dyn Fn() -> bool,
-    ) -> Result<Chunks, EncodeError> {
-        Chunks::from_txn(responder.header(response.revision), response, is_over)
     }
 
     /// Encodes an arbitrary message at once.
@@ -303,49 +360,6 @@ impl Chunks {
         chunks.push(&pb::PutResponse { header: Some(header), prev_kv: None });
         chunks.push_pairs(PUT_PREV_KV, Vec::from_iter(response.prev_kv).into());
         chunks
-    }
-
-    fn from_txn(
-        header: pb::ResponseHeader,
-        response: store::TxnResponse,
-        is_over: &dyn Fn() -> bool,
-    ) -> Result<Chunks, EncodeError> {
-        let store::TxnResponse { revision: _, succeeded, responses } = response;
-        let mut chunks = Chunks::default();
-        chunks.push(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
-        for response in responses {
-            chunks.append(Chunks::from_op(response, is_over)?.within(TXN_RESPONSES));
-            // Stop as soon as the response is too long, without running the remaining reads.
-            chunks = chunks.bounded()?;
-        }
-        Ok(chunks)
-    }
-
-    /// Prepares the response to one operation of a transaction. Its header contains only the
-    /// revision.
-    fn from_op(
-        response: store::ResponseOp,
-        is_over: &dyn Fn() -> bool,
-    ) -> Result<Chunks, EncodeError> {
-        let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
-        Ok(match response {
-            store::ResponseOp::Range(response) => {
-                Chunks::from_range(header(response.revision), response).within(OP_RANGE)
-            }
-            store::ResponseOp::Deferred(_) if is_over() => return Err(EncodeError::TooMuchWork),
-            store::ResponseOp::Deferred(deferred) => Chunks::from_deferred_or_few(deferred)
-                .map_err(EncodeError::Unreadable)?
-                .within(OP_RANGE),
-            store::ResponseOp::Put(response) => {
-                Chunks::from_put(header(response.revision), response).within(OP_PUT)
-            }
-            store::ResponseOp::DeleteRange(response) => {
-                Chunks::from_delete(header(response.revision), response).within(OP_DELETE_RANGE)
-            }
-            store::ResponseOp::Txn(response) => {
-                Chunks::from_txn(header(response.revision), response, is_over)?.within(OP_TXN)
-            }
-        })
     }
 
     fn push(&mut self, message: &impl Message) {
@@ -516,10 +530,15 @@ mod tests {
         assert!(matches!(response.responses[1], store::ResponseOp::Deferred(_)));
         let whole =
             RESPONDER.txn(response.clone().settled().expect("nothing is read")).encode_to_vec();
-        let over = Chunks::txn(RESPONDER, response.clone(), &|| true).map(drop);
-        assert_eq!(over, Err(EncodeError::TooMuchWork));
-        let chunks = Chunks::txn(RESPONDER, response, &|| false).expect("it is short enough");
-        assert!(put_together(chunks, 5_000) == whole);
+        for pauses in [false, true] {
+            let mut encoder = TxnEncoder::new(RESPONDER, response.clone());
+            let turns =
+                std::iter::repeat_with(|| encoder.advance(&|| pauses).expect("it is short"));
+            let (turn, chunks) =
+                turns.enumerate().find_map(|(turn, it)| Some((turn, it?))).expect("it ends");
+            assert_eq!(turn > 0, pauses);
+            assert!(put_together(chunks, 5_000) == whole);
+        }
     }
 
     #[test]
@@ -551,7 +570,7 @@ mod tests {
         else {
             panic!("of a transaction")
         };
-        let refused = Chunks::txn(RESPONDER, response, &|| false).expect_err("2.5 GB");
+        let refused = TxnEncoder::new(RESPONDER, response).advance(&|| false).expect_err("2.5 GB");
         let EncodeError::TooLong { found } = refused else { panic!("{refused}") };
         assert!(found > MAX_MESSAGE_BYTES && found < MAX_MESSAGE_BYTES + (21 << 20));
     }

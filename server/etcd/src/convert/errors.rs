@@ -60,11 +60,14 @@ pub(crate) fn to_status(error: Error) -> Status {
 
 /// Converts an error that occurs while building the response to an executed write.
 ///
-/// An unreadable value becomes `DataLoss`. With the usual `Unavailable`, clients would conclude
-/// that the write was rejected, and retry it.
+/// An unreadable value or a lack of memory becomes `DataLoss`. With the usual codes, clients would
+/// conclude that the write was rejected, and retry it.
 pub(crate) fn executed_status(error: Error) -> Status {
-    let Error::Rejected(Rejection::Unreadable(error)) = error else { return to_status(error) };
-    let cause = UnreadableValue(error);
+    let cause = match error {
+        Error::Rejected(Rejection::Unreadable(error)) => UnreadableValue(error).to_string(),
+        Error::Overloaded(_) => "there is no memory for it".to_owned(),
+        _ => return to_status(error),
+    };
     Status::data_loss(format!("tenure: the write was executed, but its response is lost: {cause}"))
 }
 

@@ -12,7 +12,7 @@ pub(crate) mod request;
 pub(crate) mod response;
 mod result;
 
-pub(crate) use chunked_encoder::{Chunks, EncodeError, ReadValue};
+pub(crate) use chunked_encoder::{Chunks, EncodeError, ReadValue, TxnEncoder};
 pub(crate) use errors::{
     NO_PASSWORD_USER, as_etcd, executed_status, lock_status, rejected, to_status, user_error,
 };

@@ -130,7 +130,7 @@ impl AdminService {
             }
         }
         let write = move |send: Sink<'_, _>| zookeeper_snapshot::write(&tree, send);
-        Ok(Response::new(chunks::stream(permit, service.context(), write).map_err(to_status)?))
+        Ok(Response::new(chunks::stream(permit, service, write).map_err(to_status)?))
     }
 
     pub(crate) async fn set_quota(

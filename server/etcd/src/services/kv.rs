@@ -5,19 +5,20 @@ use prost::Message;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_kv::ReadPoint;
-use tenure_service::MAX_INLINE_READ;
 use tenure_service::activity::Class;
 use tenure_service::admission::fair_queue::Permit;
 use tenure_service::admission::memory_budget::Reservation;
+use tenure_service::admission::response_stream::Kept;
+use tenure_service::{Error, MAX_INLINE_READ};
 use tenure_store::{
-    Access, Cost, HasValues, RangeRequest, Rejection, RequestOp, ResponseOp, Selection, Snapshot,
-    SortTarget, TxnRequest, TxnResponse,
+    Access, Cost, HasValues, RangeRequest, Rejection, RequestOp, Selection, Snapshot, SortTarget,
+    TxnRequest, TxnResponse,
 };
 use tonic::{Request, Response, Status};
 
 use crate::convert::{
-    Chunks, EncodeError, IntoStore, ReadValue, Responder, check_range_stream, executed_status,
-    rejected, to_status,
+    Chunks, EncodeError, IntoStore, ReadValue, Responder, TxnEncoder, check_range_stream,
+    executed_status, rejected, to_status,
 };
 use crate::grpc::chunked_body::LargeResponse;
 use crate::grpc::once::{self, confirm};
@@ -181,8 +182,8 @@ impl KvService {
                 execution,
             );
         }
-        let chunks = move |_: &dyn Fn() -> bool| Chunks::delete_range(responder, response);
-        confirm(Box::pin(self.respond_in_chunks(0, chunks)).await, execution)
+        let chunks = move || Chunks::delete_range(responder, response);
+        confirm(Box::pin(self.respond_in_chunks(chunks)).await, execution)
     }
 
     pub(crate) async fn txn(
@@ -207,10 +208,7 @@ impl KvService {
             let response = self.load_executed(response).await;
             return confirm(response.map(|it| Response::new(responder.txn(it))), execution);
         }
-        // The size of deferred reads is unknown, so several of them count as a long read.
-        let cost_bytes = if count_deferred(&response) > 1 { u64::MAX } else { 0 };
-        let chunks = move |is_over: &dyn Fn() -> bool| Chunks::txn(responder, response, is_over);
-        confirm(Box::pin(self.respond_in_chunks(cost_bytes, chunks)).await, execution)
+        confirm(Box::pin(self.respond_to_executed_txn(responder, response)).await, execution)
     }
 
     pub(crate) async fn compact(
@@ -230,7 +228,7 @@ impl KvService {
     async fn decode_large_txn(&self, request: UndecodedTxn) -> Result<(TxnRequest, usize), Status> {
         let pool = self.handle.service.pool();
         let limits = *self.handle.service.limits();
-        let permit = pool.decoding_permit(self.handle.service.client_id()).await;
+        let permit = pool.long_read_permit(self.handle.service.client_id()).await;
         let decoded = pool.run_read(permit, move |_| {
             let (request, size_bytes) = decode_txn(request)?;
             tenure_store::check_txn(&request, &limits).map_err(rejected)?;
@@ -325,22 +323,58 @@ impl KvService {
         state: Snapshot,
         responder: Responder,
     ) -> Result<Response<pb::TxnResponse>, Status> {
-        let pool = self.handle.service.pool();
         let is_serializable = request.is_serializable();
         let cost = Cost::of_read_txn(&request, &state);
         let Admitted { read, state, responder } = self
             .admit_large_read(cost, is_serializable, Access::Txn(&request), state, responder)
             .await?;
         let this = self.clone();
-        let chunks = pool.run_read(read, move |is_over| {
+        let begin = move || {
             let response = state
                 .read_txn_lazily(&request, MAX_COMPARED_KEYS)
                 .map_err(|why| this.rejected(why))?;
-            let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
-            Chunks::txn(responder, response, is_over).map_err(|why| this.not_encoded(why))
-        });
-        let chunks = chunks.await.map_err(|_| ApiError::Stopped)??;
-        Ok(LargeResponse::new(&self.handle.service, chunks, None).respond())
+            Ok(TxnEncoder::new(responder, response.ok_or_else(|| rejected(Rejection::TooManyOps))?))
+        };
+        self.respond_in_turns(read, begin, KvService::not_encoded, to_status).await
+    }
+
+    /// Sends the large response to a transaction that was executed.
+    async fn respond_to_executed_txn(
+        &self,
+        responder: Responder,
+        response: TxnResponse,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
+        let read = self.handle.service.pool().read_permit(self.handle.service.client_id()).await;
+        let begin = move || Ok(TxnEncoder::new(responder, response));
+        self.respond_in_turns(read, begin, KvService::executed_but_not_encoded, executed_status)
+            .await
+    }
+
+    /// Runs the postponed reads of a transaction on the blocking pool, and sends its response. It
+    /// queues again after each turn, and is charged for what it keeps meanwhile.
+    async fn respond_in_turns(
+        &self,
+        read: Permit,
+        begin: impl FnOnce() -> Result<TxnEncoder, Status> + Send + 'static,
+        not_encoded: fn(&KvService, EncodeError) -> Status,
+        out_of_memory: fn(Error) -> Status,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
+        let service = &self.handle.service;
+        let pool = service.pool();
+        let mut kept = Kept::new(pool, service.context());
+        let advance = |mut encoder: TxnEncoder, is_turn_over: &dyn Fn() -> bool| {
+            Ok::<_, Status>((encoder.advance(is_turn_over), encoder))
+        };
+        let mut turn = pool.run_read(read, move |is_turn_over| advance(begin()?, is_turn_over));
+        loop {
+            let (chunks, encoder) = turn.await.map_err(|_| ApiError::Stopped)??;
+            if let Some(chunks) = chunks.map_err(|why| not_encoded(self, why))? {
+                return Ok(LargeResponse::new(service, chunks, None).respond());
+            }
+            kept.measure(pool, encoder.held_bytes(), usize::MAX).map_err(out_of_memory)?;
+            let read = pool.long_read_permit(service.client_id()).await;
+            turn = pool.run_read(read, move |is_turn_over| advance(encoder, is_turn_over));
+        }
     }
 
     /// Acquires the permit to run a large read.
@@ -368,19 +402,22 @@ impl KvService {
     /// Sends the large response to an executed write in chunks.
     async fn respond_in_chunks<T: Default>(
         &self,
-        cost_bytes: u64,
-        chunks: impl FnOnce(&dyn Fn() -> bool) -> Result<Chunks, EncodeError> + Send + 'static,
+        chunks: impl FnOnce() -> Result<Chunks, EncodeError> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let pool = self.handle.service.pool();
-        let read = pool.read_permit_for(self.handle.service.client_id(), cost_bytes).await;
-        let chunks = pool.run_read(read, chunks);
-        let chunks = chunks.await.map_err(|_| ApiError::Stopped)?.map_err(|why| match why {
+        let read = pool.read_permit(self.handle.service.client_id()).await;
+        let chunks = pool.run_read(read, |_| chunks()).await.map_err(|_| ApiError::Stopped)?;
+        let chunks = chunks.map_err(|why| self.executed_but_not_encoded(why))?;
+        Ok(LargeResponse::new(&self.handle.service, chunks, None).respond())
+    }
+
+    fn executed_but_not_encoded(&self, error: EncodeError) -> Status {
+        match error {
             EncodeError::Unreadable(error) => {
                 executed_status(self.handle.service.values().on_unreadable(error))
             }
-            error => encode_error(error),
-        })?;
-        Ok(LargeResponse::new(&self.handle.service, chunks, None).respond())
+            EncodeError::TooLong { .. } => encode_error(error),
+        }
     }
 }
 
@@ -413,16 +450,6 @@ fn select_at_once(state: &Snapshot, request: &RangeRequest) -> Result<Option<Sel
     }
 }
 
-/// Counts the reads of an executed transaction that still have to be run.
-fn count_deferred(response: &TxnResponse) -> usize {
-    let count = |operation: &ResponseOp| match operation {
-        ResponseOp::Deferred(_) => 1,
-        ResponseOp::Txn(nested) => count_deferred(nested),
-        ResponseOp::Range(_) | ResponseOp::Put(_) | ResponseOp::DeleteRange(_) => 0,
-    };
-    response.responses.iter().map(count).sum()
-}
-
 /// Returns the permission that a Range request needs: read access to its key range.
 fn access(request: &RangeRequest) -> Access<'_> {
     Access::Range { key: &request.key, range_end: &request.range_end }
@@ -440,8 +467,6 @@ struct Admitted {
 pub(crate) fn encode_error(error: EncodeError) -> Status {
     match error {
         EncodeError::Unreadable(error) => rejected(error.into()),
-        EncodeError::TooLong { .. } | EncodeError::TooMuchWork => {
-            Status::resource_exhausted(format!("grpc: {error}"))
-        }
+        EncodeError::TooLong { .. } => Status::resource_exhausted(format!("grpc: {error}")),
     }
 }

@@ -219,15 +219,8 @@ impl MaintenanceService {
         let values = self.handle.service.values().clone();
         let read = Box::new(move |value: &_| values.read(value));
         Ok(Response::new(
-            save::stream(
-                permit,
-                self.handle.service.context(),
-                state,
-                keys,
-                responder.raft_term,
-                read,
-            )
-            .map_err(to_status)?,
+            save::stream(permit, &self.handle.service, state, keys, responder.raft_term, read)
+                .map_err(to_status)?,
         ))
     }
 

@@ -35,10 +35,9 @@ const LONG_READ_BYTES: u64 = 8 << 20;
 const TIME_PER_READ: Duration = Duration::from_millis(1);
 /// The number of hashes that run at a time. As many again are for tenants that have none running.
 const MAX_HASHES: usize = 1;
-/// The same for the snapshots that are sent to clients. Each has a thread, and keeps an old state.
-const MAX_BACKUPS: usize = 8;
-/// Maximum CPU time for work that can be interrupted, such as a transaction with many reads.
-const MAX_WORK: Duration = Duration::from_secs(5);
+/// The CPU time after which work that can pause, such as a transaction with many reads, queues
+/// again.
+const TURN: Duration = Duration::from_millis(50);
 /// The `nice` value of the threads for reads and hashes.
 const NICENESS: i32 = 10;
 
@@ -95,7 +94,7 @@ impl BlockingPool {
             hashes: FairQueue::new(MAX_HASHES, MAX_HASHES),
             passwords: FairQueue::new(cores, 0),
             chunks: FairQueue::new(threads, 0),
-            backups: FairQueue::new(MAX_BACKUPS, MAX_BACKUPS),
+            backups: FairQueue::new(cores, 0),
             dropped_bytes: AtomicU64::new(0),
             is_simulated: host.is_simulated(),
         }))
@@ -112,9 +111,8 @@ impl BlockingPool {
         self.reads.acquire_with(client, cost_bytes <= LONG_READ_BYTES).await
     }
 
-    /// Waits for a permit to decode a request that has very many elements. Its cost is unknown, so
-    /// it counts as a long read.
-    pub async fn decoding_permit(&self, client: ClientId) -> Permit {
+    /// Waits for a permit for work of unknown cost, which counts as a long read.
+    pub async fn long_read_permit(&self, client: ClientId) -> Permit {
         self.read_permit_for(client, u64::MAX).await
     }
 
@@ -138,7 +136,7 @@ impl BlockingPool {
         self.chunks.acquire(client).await
     }
 
-    /// Waits for a permit to send a snapshot of the whole state.
+    /// Waits for a permit to produce the next chunk of a snapshot of the whole state.
     pub async fn backup_permit(&self, client: ClientId) -> Permit {
         self.backups.acquire(client).await
     }
@@ -152,7 +150,7 @@ impl BlockingPool {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
-        self.run_in_steps(|_| work())
+        run_on(&self.work, work)
     }
 
     /// Runs `work` like [`Self::run`], but on the password threads, which have normal priority.
@@ -160,7 +158,7 @@ impl BlockingPool {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
-        run_on(&self.password_work, MAX_WORK, |_| work())
+        run_on(&self.password_work, work)
     }
 
     /// Runs `work` like [`Self::run`], on a thread with normal priority that no client's request
@@ -169,38 +167,28 @@ impl BlockingPool {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
-        run_on(&self.prompt_work, MAX_WORK, |_| work())
+        run_on(&self.prompt_work, work)
     }
 
-    /// Runs a large read like [`Self::run_in_steps`], and holds its `permit` meanwhile. The read's
-    /// client is charged for the CPU time in fair queueing.
+    /// Runs a large read like [`Self::run`], and holds its `permit` meanwhile. The read's client is
+    /// charged for the CPU time in fair queueing.
+    ///
+    /// `work` receives a function that tells whether its turn is over. If it can pause, it should
+    /// then return, and go on with a new permit.
     pub fn run_read<T: Send + 'static>(
         &self,
         mut permit: Permit,
         work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
         let is_timed = !self.is_simulated;
-        self.run_in_steps(move |is_over| {
+        self.run(move || {
             let began = cpu_time();
-            let result = work(is_over);
-            if is_timed {
-                let took = cpu_time().saturating_sub(began);
-                permit.counted += took.div_duration_f64(TIME_PER_READ) as usize;
-            }
+            let taken = || if is_timed { cpu_time().saturating_sub(began) } else { Duration::ZERO };
+            let result = work(&|| taken() > TURN);
+            permit.counted += taken().div_duration_f64(TIME_PER_READ) as usize;
             drop(permit);
             result
         })
-    }
-
-    /// Runs interruptible `work` like [`Self::run`].
-    ///
-    /// `work` receives a function to call between its steps. That function returns true if the work
-    /// should stop, because the receiver was dropped or the limit on CPU time was exceeded.
-    pub fn run_in_steps<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
-    ) -> oneshot::Receiver<T> {
-        run_on(&self.work, MAX_WORK, work)
     }
 
     /// Records that the store has dropped `bytes` of data, for example in a compaction. Responses
@@ -247,17 +235,14 @@ fn start_pool(host: &Host, name: &str, threads: usize, niceness: i32) -> io::Res
 
 fn run_on<T: Send + 'static>(
     pool: &Executor,
-    max_work: Duration,
-    work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+    work: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<T> {
     let (done, result) = oneshot::channel();
     // If the threads have ended at shutdown, the job is dropped, which closes the channel.
     pool(Box::new(move || {
         if !done.is_closed() {
-            let until = cpu_time() + max_work;
-            let result = work(&|| done.is_closed() || cpu_time() > until);
             // If the caller has cancelled by now, the result is dropped on this thread.
-            let _ = done.send(result);
+            let _ = done.send(work());
         }
     }));
     result
@@ -312,20 +297,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn interruptible_work_stops_on_cancellation_or_timeout() {
+    async fn the_turn_of_a_read_ends() {
         let pool = BlockingPool::start().expect("threads");
-        let until_told = |is_over: &dyn Fn() -> bool| while !is_over() {};
-        run_on(&pool.work, Duration::from_millis(20), until_told).await.expect("it ends");
-        let (begins, begun) = oneshot::channel();
-        let (ends, ended) = oneshot::channel();
-        let result = run_on(&pool.work, Duration::from_hours(1), move |is_over| {
-            let _ = begins.send(());
-            until_told(is_over);
-            let _ = ends.send(());
+        let permit = pool.read_permit(ClientId::default()).await;
+        let taken = pool.run_read(permit, |is_turn_over| {
+            while !is_turn_over() {}
+            cpu_time()
         });
-        begun.await.expect("it begins");
-        drop(result);
-        ended.await.expect("it ends");
+        assert!(taken.await.expect("it ends") > TURN);
     }
 
     #[cfg(target_os = "linux")]

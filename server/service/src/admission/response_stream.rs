@@ -57,8 +57,7 @@ pub fn send<S: Source>(
 ) -> ResponseStream<S::Chunk> {
     // One slot is for a chunk, and the other is reserved for the error that aborts the response.
     let (sender, chunks) = mpsc::channel(2);
-    let reserved = context.reservation();
-    let kept = Kept { reserved, dropped_before: pool.dropped_bytes() };
+    let kept = Kept::new(pool, context);
     let rest = Rest { source, client: context.client_id(), kept };
     tokio::spawn(deliver(rest, pool.clone(), sender, stall_timeout));
     chunks
@@ -72,7 +71,7 @@ struct Rest<S> {
 }
 
 /// The memory that is charged to a client for its unsent response.
-struct Kept {
+pub struct Kept {
     /// `None` if the member itself made the request.
     reserved: Option<Reservation>,
     /// The total size of the data that the store had dropped when the response began, from
@@ -81,11 +80,26 @@ struct Kept {
 }
 
 impl Kept {
-    fn measure(&mut self, pool: &BlockingPool, source: &impl Source) -> Result<(), Error> {
+    /// Begins the account of a response to the client of `context`.
+    pub fn new(pool: &BlockingPool, context: &RequestContext) -> Kept {
+        Kept { reserved: context.reservation(), dropped_before: pool.dropped_bytes() }
+    }
+
+    /// Charges `held_bytes`, and up to `left_bytes` of the data that the store has dropped since.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Overloaded`] if the client may not use that much memory.
+    pub fn measure(
+        &mut self,
+        pool: &BlockingPool,
+        held_bytes: usize,
+        left_bytes: usize,
+    ) -> Result<(), Error> {
         let Some(reserved) = &mut self.reserved else { return Ok(()) };
         let dropped =
             usize::try_from(pool.dropped_bytes() - self.dropped_before).unwrap_or(usize::MAX);
-        reserved.set(source.held_bytes() + source.left_bytes().min(dropped))
+        reserved.set(held_bytes + left_bytes.min(dropped))
     }
 }
 
@@ -148,7 +162,7 @@ async fn slot<'a, S: Source>(
 ) -> Result<Option<mpsc::Permit<'a, Result<S::Chunk, Error>>>, Error> {
     let deadline = StallTimeout::new(Instant::now(), stall_timeout).deadline();
     loop {
-        rest.kept.measure(pool, &rest.source)?;
+        rest.kept.measure(pool, rest.source.held_bytes(), rest.source.left_bytes())?;
         let next = deadline.min(Instant::now() + MEASURE_INTERVAL);
         match timeout_at(next, sender.reserve()).await {
             Ok(slot) => return Ok(slot.ok()),

@@ -60,7 +60,7 @@ impl Converter {
                 work()
             } else {
                 let permit = match direction {
-                    Direction::Request => pool.decoding_permit(reserved.client().id()).await,
+                    Direction::Request => pool.long_read_permit(reserved.client().id()).await,
                     Direction::Response => pool.read_permit(reserved.client().id()).await,
                 };
                 let result = pool.run_read(permit, |_| work());
