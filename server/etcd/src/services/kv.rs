@@ -66,7 +66,7 @@ impl KvService {
     fn not_encoded(&self, error: EncodeError) -> Status {
         match error {
             EncodeError::Unreadable(error) => self.rejected(error.into()),
-            error => encode_error(error),
+            EncodeError::TooLong { .. } => encode_error(error),
         }
     }
 
