@@ -36,6 +36,10 @@ var tlsConfig = sync.OnceValue(func() *tls.Config {
 // The context with the token that the heavy user's clients share, as behind a proxy.
 var heavy = sync.OnceValue(func() context.Context { return logIn("heavy") })
 
+// The context for the keys of a load's preparation. For other users than root, etcd checks each put
+// with a lease against all keys of that lease, which takes minutes.
+var root = sync.OnceValue(func() context.Context { return logIn("root") })
+
 func logIn(user string) context.Context {
 	client := connect(members[0], heavyHost, 0)
 	defer client.Close()
@@ -101,7 +105,7 @@ func (r run) fill(c *etcd.Client, first, end int, value string, options ...etcd.
 	spread((end-first+maxOps-1)/maxOps, 8, func(batch int) {
 		from := first + batch*maxOps
 		puts := r.puts(from, min(from+maxOps, end), value, options...)
-		must(c.Txn(usual()).Then(puts...).Commit())
+		must(c.Txn(root()).Then(puts...).Commit())
 	})
 }
 
