@@ -36,12 +36,19 @@ fn overlapping_queries_do_not_let_the_wal_grow_without_limit() {
     let directory = tempfile::tempdir().unwrap();
     let mut database = Sqlite::<Sql>::open(directory.path().join("db")).unwrap();
     let (sender, readers) = mpsc::sync_channel(0);
-    // Each reader ends when the next one has begun, or after a while.
+    let wal = directory.path().join("db-wal");
+    let wal_bytes = move || fs::metadata(&wal).map_or(0, |file| file.len());
+    let is_full = {
+        let wal_bytes = wal_bytes.clone();
+        move || wal_bytes() > 64 * MIB
+    };
+    // Each reader ends when the next one has begun, or once the writer waits for it.
     let reading = std::thread::spawn(move || {
         let mut open = None;
         loop {
             match readers.recv_timeout(Duration::from_millis(200)) {
                 Err(mpsc::RecvTimeoutError::Disconnected) => return drop(open),
+                Err(mpsc::RecvTimeoutError::Timeout) if !is_full() => {}
                 next => open = next.ok(),
             }
         }
@@ -54,7 +61,7 @@ fn overlapping_queries_do_not_let_the_wal_grow_without_limit() {
         );
         database.apply(&mut Context::default(), &sql).unwrap();
         sender.send(database.snapshot().unwrap()).unwrap();
-        largest = largest.max(fs::metadata(directory.path().join("db-wal")).unwrap().len());
+        largest = largest.max(wal_bytes());
     }
     drop(sender);
     reading.join().unwrap();
