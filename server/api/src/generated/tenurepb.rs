@@ -213,7 +213,17 @@ pub struct Quota {
 }
 /// Nested message and enum types in `Quota`.
 pub mod quota {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         /// A limit on the current keys with a prefix.
@@ -273,10 +283,10 @@ pub mod admin_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Reports on the clients of a cluster, and limits them. While authentication is enabled, a call
     /// needs the role root unless its description says otherwise.
     #[derive(Debug, Clone)]
@@ -306,13 +316,14 @@ pub mod admin_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AdminClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -352,9 +363,14 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::LoadRequest>,
         ) -> std::result::Result<tonic::Response<super::LoadResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/Load");
             let mut req = request.into_request();
@@ -366,9 +382,14 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::UsageRequest>,
         ) -> std::result::Result<tonic::Response<super::UsageResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/Usage");
             let mut req = request.into_request();
@@ -379,10 +400,18 @@ pub mod admin_client {
         pub async fn holders(
             &mut self,
             request: impl tonic::IntoRequest<super::HoldersRequest>,
-        ) -> std::result::Result<tonic::Response<super::HoldersResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::HoldersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/Holders");
             let mut req = request.into_request();
@@ -393,13 +422,22 @@ pub mod admin_client {
         pub async fn disconnect(
             &mut self,
             request: impl tonic::IntoRequest<super::DisconnectRequest>,
-        ) -> std::result::Result<tonic::Response<super::DisconnectResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DisconnectResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/Disconnect");
+            let path = http::uri::PathAndQuery::from_static(
+                "/tenurepb.Admin/Disconnect",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("tenurepb.Admin", "Disconnect"));
             self.inner.unary(req, path, codec).await
@@ -408,13 +446,22 @@ pub mod admin_client {
         pub async fn end_session(
             &mut self,
             request: impl tonic::IntoRequest<super::EndSessionRequest>,
-        ) -> std::result::Result<tonic::Response<super::EndSessionResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::EndSessionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/EndSession");
+            let path = http::uri::PathAndQuery::from_static(
+                "/tenurepb.Admin/EndSession",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("tenurepb.Admin", "EndSession"));
             self.inner.unary(req, path, codec).await
@@ -427,23 +474,39 @@ pub mod admin_client {
             tonic::Response<tonic::codec::Streaming<super::ExportZnodesResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/ExportZnodes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/tenurepb.Admin/ExportZnodes",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tenurepb.Admin", "ExportZnodes"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tenurepb.Admin", "ExportZnodes"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Replaces the limits of a prefix or a user. A request without limits removes them.
         pub async fn set_quota(
             &mut self,
             request: impl tonic::IntoRequest<super::SetQuotaRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetQuotaResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SetQuotaResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/SetQuota");
             let mut req = request.into_request();
@@ -455,13 +518,22 @@ pub mod admin_client {
         pub async fn list_quotas(
             &mut self,
             request: impl tonic::IntoRequest<super::ListQuotasRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListQuotasResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListQuotasResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/tenurepb.Admin/ListQuotas");
+            let path = http::uri::PathAndQuery::from_static(
+                "/tenurepb.Admin/ListQuotas",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("tenurepb.Admin", "ListQuotas"));
             self.inner.unary(req, path, codec).await
