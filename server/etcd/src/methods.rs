@@ -21,6 +21,23 @@ pub(crate) fn is_key_write(path: &str) -> bool {
     matches!(path.strip_prefix("/etcdserverpb.KV/"), Some("Put" | "DeleteRange" | "Txn"))
 }
 
+/// Whether `path` names a method with which an operator compares and saves the members that have
+/// survived the loss of the quorum.
+pub(crate) fn is_for_recovery(path: &str) -> bool {
+    matches!(
+        path.strip_prefix("/etcdserverpb."),
+        Some(
+            "KV/Range"
+                | "KV/RangeStream"
+                | "Cluster/MemberList"
+                | "Maintenance/Status"
+                | "Maintenance/Hash"
+                | "Maintenance/HashKV"
+                | "Maintenance/Snapshot"
+        )
+    )
+}
+
 /// The access rule of a method: the callers that may use it while authentication is enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Rule {

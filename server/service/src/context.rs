@@ -25,6 +25,9 @@ pub struct RequestContext {
     /// The time for which the client waits, if it retries refused requests. The request is then
     /// refused if a draining member would not complete it in time. Others wait for their timeout.
     pub patience: Option<Duration>,
+    /// Whether the request only reads this member's own state, so that a login without a quorum
+    /// suffices for it.
+    pub accepts_local_login: bool,
     /// The record in which the service notes what it does.
     pub recording: Option<SharedRecording>,
 }

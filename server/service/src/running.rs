@@ -207,6 +207,7 @@ impl Running {
             recorder: Recorder::new(host.clone(), options.records.clone(), options.slow_request),
             passwords: Passwords::new(pool.clone(), options.bcrypt_cost),
             tokens: AcceptedTokens::new(options.auth_token_ttl),
+            local_tokens: AcceptedTokens::new(options.auth_token_ttl),
             jwt: options.jwt.take(),
             predecessor: options.predecessor.take(),
             accept_tokens: options.accept_tokens,

@@ -84,6 +84,8 @@ pub(crate) struct Shared {
     pub(crate) users: watch::Receiver<Users>,
     pub(crate) auth_readiness: watch::Receiver<AuthReadiness>,
     pub(crate) tokens: AcceptedTokens,
+    /// The tokens that this member has issued without a quorum.
+    pub(crate) local_tokens: AcceptedTokens,
     /// Signs and verifies JWTs, if they are configured instead of tokens that are signed with the
     /// cluster's secret.
     pub(crate) jwt: Option<Jwt>,

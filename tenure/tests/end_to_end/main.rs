@@ -53,6 +53,7 @@ mod late_requests;
 mod leases;
 mod load;
 mod locks;
+mod logins_without_quorum;
 mod lone_member;
 mod lost_values;
 mod members;

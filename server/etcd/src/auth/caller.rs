@@ -17,7 +17,7 @@ use tonic::Status;
 use crate::auth::ready;
 use crate::convert::{as_etcd, rejected, to_status};
 use crate::grpc::compat;
-use crate::methods::{Method, Rule, WATCH};
+use crate::methods::{Method, Rule, WATCH, is_for_recovery};
 
 /// The token and the certificate name that a client has presented with a call.
 pub(crate) struct Credentials {
@@ -91,6 +91,7 @@ pub(crate) async fn identify(
         }
         return Ok(());
     }
+    service.context_mut().accepts_local_login = is_for_recovery(path);
     let identified = async {
         ready::wait(service, kind).await?;
         ready::wait_for_required_auth(service).await?;

@@ -8,6 +8,7 @@ use tenure_replica::Failure;
 use tenure_store::{Caller, UserCommand, Users};
 use tokio::time::timeout;
 
+use super::local_login::is_local_token;
 use crate::auth::authenticate::{Identified, Presented, authenticate};
 use crate::auth::tokens::{Timestamp, Token, secret_of};
 use crate::error::{AuthError, Error};
@@ -55,7 +56,8 @@ impl Service {
         self.shared.passwords.hash(self.client_id(), password, self.host().random_bytes()).await
     }
 
-    /// Checks a user's password, and returns a new token.
+    /// Checks a user's password, and returns a new token. A member that has lost its leader returns
+    /// a token that only it accepts.
     ///
     /// # Errors
     ///
@@ -67,7 +69,15 @@ impl Service {
         password: String,
     ) -> Result<Executed<String>, Error> {
         self.note(|record| record.origin.set_user(&name));
-        let state = self.read().await?.state;
+        let read = tokio::select! {
+            biased;
+            () = self.fitness().leader_lost() => Err(Failure::NoLeader.into()),
+            read = self.read() => read,
+        };
+        let state = match read {
+            Err(_) if !self.knows_leader() => return self.log_in_locally(name, password).await,
+            read => read?.state,
+        };
         if !state.users().is_enabled() {
             return Err(AuthError::NotEnabled.into());
         }
@@ -130,6 +140,9 @@ impl Service {
     /// [`Error::INVALID_TOKEN`], or the error of the linearizable read that is needed if this
     /// member's users may be stale.
     pub async fn caller_of_token(&self, token: &str) -> Result<Option<Caller>, Error> {
+        if is_local_token(token) {
+            return self.caller_of_local_token(token);
+        }
         let mut identified = self.identify(token, None);
         if identified == Identified::NeedsFreshState {
             identified = self.identify(token, Some(&self.read().await?));

@@ -5,6 +5,7 @@ pub(crate) mod clients;
 pub(crate) mod concurrency;
 mod draining;
 pub(crate) mod leases;
+mod local_login;
 pub(crate) mod reads;
 pub(crate) mod space;
 mod writes;
