@@ -76,18 +76,26 @@ enum Form {
 impl Refusal {
     /// Returns the refusal for a new call of the method at `path`, or `None` if the call is to wait
     /// as on etcd.
-    pub(super) fn for_call(fitness: &Fitness, path: &str, headers: &HeaderMap) -> Option<Refusal> {
+    pub(super) fn for_call(service: &Service, path: &str, headers: &HeaderMap) -> Option<Refusal> {
+        let fitness = service.fitness();
         if !fitness.may_drain_soon() {
             return None;
         }
-        let form = Form::for_client(headers);
+        // etcd accepts no connection until it has joined, so none of its clients waits at such a
+        // member, or learns from it that there is no leader.
+        let has_served = service.knows_users();
+        let form = if has_served && requires_leader(headers) {
+            Form::Plain
+        } else {
+            Form::for_client(headers)
+        };
         // Other clients give up after a few refusals, sooner than they would on etcd.
         let is_retried = form == Form::RetriedByGo || user_agent(headers).starts_with(OWN_CLIENTS);
         let is_harmless = is_retried && !is_leader_stream(path);
         let deadline = call_timeout(headers).and_then(|it| Instant::now().checked_add(it));
         let max_delay = if is_key_write(path) { WRITE_REFUSAL_DELAY } else { MAX_REFUSAL_DELAY };
         let refusal = Refusal { form, deadline, max_delay };
-        (is_harmless || fitness.draining() == Draining::All).then_some(refusal)
+        (is_harmless || !has_served || fitness.draining() == Draining::All).then_some(refusal)
     }
 
     /// The time that is left until the call's deadline.
@@ -142,9 +150,7 @@ impl Form {
     /// Chooses the form that the sender of a call with these headers retries, if there is one.
     fn for_client(headers: &HeaderMap) -> Form {
         let agent = user_agent(headers);
-        if requires_leader(headers) {
-            Form::Plain
-        } else if agent.contains("grpc-go") && headers.contains_key("client-api-version") {
+        if agent.contains("grpc-go") && headers.contains_key("client-api-version") {
             Form::RetriedByGo
         } else if agent.contains("grpc-java") {
             Form::RefusedStream

@@ -417,7 +417,7 @@ impl ConnectionServices {
         }
         if let Some(service) = service {
             let member = &self.services.handle.service;
-            let refusal = Refusal::for_call(member.fitness(), path, request.headers());
+            let refusal = Refusal::for_call(member, path, request.headers());
             let request = request.map(Input::Grpc);
             let common_name = self.common_name.clone();
             let patience = refusal.as_ref().map(|it| it.patience().unwrap_or(Duration::MAX));
