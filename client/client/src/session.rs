@@ -311,22 +311,25 @@ fn compare(key: Bytes, target: CompareTarget, given: TargetUnion) -> Compare {
 /// its response arrived.
 async fn renew(client: Client, lease: i64, ttl: Duration, granted: Instant, _guard: EndOnDrop) {
     let mut ends = granted + ttl;
+    let mut interval = ttl / RENEWALS_PER_TTL;
     loop {
-        tokio::time::sleep_until((Instant::now() + ttl / RENEWALS_PER_TTL).min(ends)).await;
+        tokio::time::sleep_until((Instant::now() + interval).min(ends)).await;
         let asked = Instant::now();
-        let renewal =
-            client.call_each(ttl / RENEWALS_PER_TTL / ATTEMPTS_PER_RENEWAL, |channel| async move {
-                let request =
-                    tonic::codegen::tokio_stream::once(LeaseKeepAliveRequest { id: lease });
-                let mut responses =
-                    LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
-                let response = responses.message().await?;
-                response
-                    .map(tonic::Response::new)
-                    .ok_or_else(|| Status::new(Code::Unavailable, "the stream has ended"))
-            });
+        let renewal = client.call_each(interval / ATTEMPTS_PER_RENEWAL, |channel| async move {
+            let request = tonic::codegen::tokio_stream::once(LeaseKeepAliveRequest { id: lease });
+            let mut responses =
+                LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
+            let response = responses.message().await?;
+            response
+                .map(tonic::Response::new)
+                .ok_or_else(|| Status::new(Code::Unavailable, "the stream has ended"))
+        });
         match tokio::time::timeout_at(ends, renewal).await {
-            Ok(Ok(renewed)) if renewed.ttl > 0 => ends = asked + ttl,
+            Ok(Ok(renewed)) if renewed.ttl > 0 => {
+                // A renewal that is not committed yet promises less than the whole TTL.
+                let promised = ttl.min(Duration::from_secs(renewed.ttl.unsigned_abs()));
+                (ends, interval) = (ends.max(asked + promised), promised / RENEWALS_PER_TTL);
+            }
             Ok(Err(_)) if Instant::now() < ends => {}
             // The lease is gone, or no member has responded for a whole TTL.
             _ => break,

@@ -36,7 +36,6 @@ pub(crate) fn describe(
             )
         }
         PeerMessage::ForwardRefused(_) => ("Forward no", "it is not executed".to_owned()),
-        PeerMessage::ForwardApplied(_) => ("Forward ok", "it is executed".to_owned()),
         PeerMessage::ForwardProbe(_) => ("Forward", "do you have these writes?".to_owned()),
         PeerMessage::ForwardMissing(_) => ("Forward no", "I do not have them".to_owned()),
         PeerMessage::ChangeMembers(_) => ("ChangeMembers", "a change of the members".to_owned()),

@@ -9,6 +9,8 @@ mod checkpoint;
 pub mod data_dir;
 mod database;
 mod disk_space;
+#[doc(hidden)]
+pub mod extension_quorum;
 mod failure_detector;
 mod feature_level;
 mod first_term;
@@ -74,8 +76,8 @@ pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::info::MemberInfo;
 pub use message::{
     Acknowledged, BackupProgress, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward,
-    ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogMatch,
-    MembersChanged, PeerMessage, Repair,
+    ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogMatch, MembersChanged,
+    PeerMessage, Repair,
 };
 pub use options::{EarlyCommit, OptionNames, Options};
 pub use placement::types::{

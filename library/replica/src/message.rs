@@ -28,8 +28,6 @@ pub enum PeerMessage {
     ForwardProbe(ForwardProbe),
     /// The leader's response to a `ForwardProbe`: the forwarded writes that it has not received.
     ForwardMissing(ForwardMissing),
-    /// The leader's output for an urgent forwarded write.
-    ForwardApplied(ForwardApplied),
     /// A membership change request, for the leader.
     ChangeMembers(ChangeMembers),
     /// The leader's response to a membership change request.
@@ -79,7 +77,7 @@ pub struct ExtendTimers {
 }
 
 /// The response to [`ExtendTimers`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExtendTimersReply {
     /// The incarnation number (count of starts) of the member that sent the request.
     pub incarnation: u64,
@@ -94,6 +92,8 @@ pub struct ExtendTimersReply {
     pub applied_time: ClusterTime,
     /// A checksum of the voters in the responder's latest configuration.
     pub voters_hash: u32,
+    /// The promise of a leader's state machine for the command, in its own encoding.
+    pub promise: Option<Bytes>,
 }
 
 /// A message for comparing the states that the members have imported from etcd in a migration.
@@ -214,23 +214,6 @@ pub struct Forward {
     pub oldest_attempt: u64,
     /// The encoded commands with their headers, ascending by the attempt number in the header.
     pub commands: Vec<Bytes>,
-    /// Whether the writes are urgent: they overtake other forwarded writes, and the leader sends
-    /// their outputs back.
-    pub is_urgent: bool,
-}
-
-/// The output of an urgent forwarded write, which the leader has applied. With it, the member that
-/// has forwarded the write can respond before its own log and state have caught up.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ForwardApplied {
-    /// The incarnation number (count of starts) of the member that forwarded the write.
-    pub incarnation: u64,
-    /// The attempt number of the write.
-    pub attempt: u64,
-    /// The index of the write's entry.
-    pub index: Index,
-    /// The output, as the state machine has encoded it.
-    pub output: Bytes,
 }
 
 /// The response to forwarded writes that the responder has rejected. It will never append these
@@ -366,11 +349,10 @@ impl PeerMessage {
             )
             | PeerMessage::Takeover(_)
             | PeerMessage::Placement(_)
-            | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::LogMatch(_)
             | PeerMessage::StateHash { .. } => 0,
             PeerMessage::ExtendTimers(message) => message.command.len(),
-            PeerMessage::ForwardApplied(applied) => applied.output.len(),
+            PeerMessage::ExtendTimersReply(reply) => reply.promise.as_ref().map_or(0, Bytes::len),
             PeerMessage::Repair(Repair::Request(data) | Repair::Response(data)) => data.len(),
         };
         FRAME_BYTES + body_bytes
@@ -388,13 +370,11 @@ impl PeerMessage {
     pub fn is_bulk(&self) -> bool {
         match self {
             PeerMessage::Raft(envelope) => envelope.message.is_bulk(),
-            PeerMessage::Forward(forward) => !forward.is_urgent,
             PeerMessage::Placement(probe) => matches!(probe, PlacementMessage::BulkProbe { .. }),
             // A probe shares the lane of the forwards: if it overtook them, it would find their
             // writes missing.
-            PeerMessage::ForwardProbe(_) | PeerMessage::Repair(_) => true,
+            PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::Repair(_) => true,
             PeerMessage::ForwardRefused(_)
-            | PeerMessage::ForwardApplied(_)
             | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)

@@ -125,11 +125,16 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Proposes a command that postpones timers of the state machine, such as lease expiries,
-    /// without waiting for a disk write: see [`Replica::extend_timers`].
+    /// without waiting for a disk write: see [`Replica::extend_timers`]. Returns the leader's
+    /// promise, if it has made one.
     #[doc(hidden)]
-    pub async fn extend_timers(&self, command: M::Command) -> Result<(), Failure> {
-        let command = AnyCommand::new::<M>(command);
-        self.shared.query(|query| Request::ExtendTimers(command, query), |_| ()).await
+    pub async fn extend_timers(
+        &self,
+        command: M::Command,
+        timeout_us: u64,
+    ) -> Result<Option<Bytes>, Failure> {
+        let extension = Box::new((AnyCommand::new::<M>(command), timeout_us));
+        self.shared.request(|reply| Request::ExtendTimers(extension, reply)).await?
     }
 
     /// Performs a linearizable read, and returns the result of the closure `read`. The closure sees

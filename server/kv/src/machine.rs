@@ -16,12 +16,13 @@ use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::znodes::{Outcome, TreeCommand};
 use tenure_store::{
     Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, Cursor, Execution,
-    KeyCommand, LeaseCommand, LeaseResponse, Limits, OperationCounts, RETRY_CHECK_LEVEL, Rejection,
+    GRACE_LEVEL, KeyCommand, LeaseCommand, Limits, OperationCounts, RETRY_CHECK_LEVEL, Rejection,
     Response, Revision, SessionCommand, Snapshot, Store, ValueError, ValueFile, Work,
 };
 
 use crate::command::Proposal;
 use crate::endings::{self, Ending, LeasesAtStake};
+use crate::renewals::promise;
 use crate::values::{self, Salvage, Salvaged, Storage, UnreadableValue, ValueOptions, ValueStatus};
 
 /// Default for the maximum number of keys that a command may touch on the event loop. A larger
@@ -304,7 +305,8 @@ impl StateMachine for Kv {
     type Output = Written;
     type Event = Notification;
     /// Level 2 adds the migration of ZooKeeper's sessions. Level 3 adds their passwords,
-    /// idempotency keys, and fingerprints and a larger window for exactly-once writes.
+    /// idempotency keys, fingerprints and a larger window for exactly-once writes, and the grace
+    /// period of leases.
     const FEATURE_LEVEL: u8 = 3;
     const REPLAY: Option<ReplayMethod<Kv>> = Some(Kv::replay);
     const HAS_WALL_CLOCK: bool = false;
@@ -378,31 +380,20 @@ impl StateMachine for Kv {
         }))
     }
 
-    fn is_urgent(Proposal(command): &Proposal) -> bool {
-        matches!(command, Command::Leases(LeaseCommand::Renew { .. }))
+    fn timers_at_stake(Proposal(command): &Proposal) -> Vec<i64> {
+        promise::leases_at_stake(command)
     }
 
-    /// The encoding is the entry's time and then each TTL, as 64-bit little-endian numbers.
-    fn encode_urgent_output(written: &Written) -> Option<Bytes> {
-        let Ok(Response::Leases(LeaseResponse::Renewed(ttls))) = &written.result else {
-            return None;
-        };
-        let ttls = ttls.iter().flat_map(|ttl_s| ttl_s.to_le_bytes());
-        Some(written.time_us.to_le_bytes().into_iter().chain(ttls).collect())
-    }
-
-    fn decode_urgent_output(&self, Proposal(command): &Proposal, output: &[u8]) -> Option<Written> {
-        let Command::Leases(LeaseCommand::Renew { ids }) = command else { return None };
-        let ([time_us, ttls @ ..], []) = output.as_chunks() else { return None };
-        let ttls: Vec<i64> = ttls.iter().copied().map(i64::from_le_bytes).collect();
-        // As in etcd, the revision is this member's own. A later read here must not show less.
-        (ttls.len() == ids.len()).then(|| Written {
-            result: Ok(Response::Leases(LeaseResponse::Renewed(ttls))),
-            revision: self.store.revision(),
-            time_us: u64::from_le_bytes(*time_us),
-            work: Work::default(),
-            execution: None,
-        })
+    fn promise(
+        &self,
+        Proposal(command): &Proposal,
+        now: ClusterTime,
+        feature_level: u8,
+        at_stake: &BTreeSet<i64>,
+    ) -> Option<Bytes> {
+        // Below that level, the next leader may not give the grace period.
+        promise::encode(&self.store, command, now, at_stake)
+            .filter(|_| feature_level >= GRACE_LEVEL)
     }
 
     fn is_slow(&self, Proposal(command): &Proposal) -> bool {
@@ -520,6 +511,9 @@ impl StateMachine for Kv {
         let index = context.index.0;
         self.store.set_time(context.time.0);
         self.store.set_term(context.term.0);
+        if context.begins_term && context.feature_level >= GRACE_LEVEL {
+            self.store.begin_lease_grace();
+        }
         let alarm = match event {
             ClusterEvent::NoOp => return self.store.apply_nothing(index),
             // Only entries inherited from etcd's log have no time. They must have the same effect

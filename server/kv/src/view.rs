@@ -80,6 +80,10 @@ pub trait KvReplica {
     /// Takes a snapshot of the store for serving reads.
     fn read_point(&self) -> ReadPoint;
 
+    /// The store's revision and the cluster time, unless the member has shown a later revision
+    /// before its start.
+    fn own_position(&self) -> Option<(i64, ClusterTime)>;
+
     /// Returns the status of the member and its store.
     fn kv_status(&self) -> Status;
 }
@@ -99,6 +103,10 @@ impl KvReplica for Replica {
 
     fn lost_values(&self) -> BTreeSet<Revision> {
         if self.is_repair_overdue() { machine(self).damaged_values() } else { BTreeSet::new() }
+    }
+
+    fn own_position(&self) -> Option<(i64, ClusterTime)> {
+        self.has_caught_up().then(|| (self.store().revision(), self.cluster_time()))
     }
 
     fn read_point(&self) -> ReadPoint {

@@ -86,7 +86,9 @@ pub use tables::keys::response::{
 };
 pub use tables::keys::txn::response::{ResponseOp, TxnResponse};
 pub use tables::keys::values::Values;
-pub use tables::leases::{Lease, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, MAX_TTL_S};
+pub use tables::leases::{
+    GRACE_LEVEL, GRACE_US, Lease, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, MAX_TTL_S,
+};
 pub use tables::quotas::command::{MAX_QUOTAS, QuotaCommand, QuotaLimits, QuotaRejection};
 pub use tables::quotas::{PrefixQuota, Quotas};
 pub use tables::sessions::{

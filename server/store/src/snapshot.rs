@@ -311,6 +311,11 @@ impl Snapshot {
         self.state.leases().get(id)
     }
 
+    /// The cluster time at which `lease` expires unless it is renewed, in microseconds.
+    pub fn lease_expiry_us(&self, lease: &Lease) -> u64 {
+        self.state.leases().expiry_us(lease)
+    }
+
     /// The leases, in the order of their expiry.
     pub fn leases(&self) -> impl Iterator<Item = &Lease> {
         self.state.leases().by_end()

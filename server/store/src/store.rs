@@ -131,6 +131,13 @@ impl Store {
         tables.tree.fence_sessions();
     }
 
+    /// Keeps leases from expiring within [`GRACE_US`](crate::GRACE_US), unless they have had such a
+    /// grace period since their last renewal. From [`GRACE_LEVEL`](crate::GRACE_LEVEL), it must be
+    /// called for the first entry of each term, after [`Self::set_term`].
+    pub fn begin_lease_grace(&mut self) {
+        self.state.tables.leases.begin_term(self.time_us);
+    }
+
     /// Fences all existing leases, so that they can no longer be renewed: see
     /// [`Lease::fenced`](crate::Lease::fenced).
     pub fn fence_leases(&mut self) {
@@ -317,7 +324,8 @@ impl Store {
     /// The time at which the next lease expires unless it is renewed, in microseconds of cluster
     /// time (the clock of the log entries' timestamps).
     pub fn next_lease_end_us(&self) -> Option<u64> {
-        self.state.leases().by_end().next().map(|lease| lease.end_us)
+        let leases = self.state.leases();
+        leases.by_end().next().map(|lease| leases.expiry_us(lease))
     }
 
     /// Returns the ids of the leases that have expired at the cluster time `now_us`, earliest
@@ -327,13 +335,20 @@ impl Store {
         let mut keys_left: usize = 16 << 10;
         let mut expired = Vec::new();
         for lease in self.state.leases().by_end().take(MAX_LEASES_IN_ENTRY) {
-            if lease.end_us > now_us || keys_left == 0 {
+            if self.state.leases().expiry_us(lease) > now_us || keys_left == 0 {
                 break;
             }
             keys_left -= self.leased_keys(lease.id).take(keys_left).count();
             expired.push(lease.id);
         }
         expired
+    }
+
+    /// Returns the seconds for which a lease lasts after the cluster time `now_us`, if the leader
+    /// appends a renewal then, even if that is never committed. Returns 0 if the lease cannot be
+    /// renewed, and `None` if less than a second is certain.
+    pub fn lease_promise_s(&self, id: i64, now_us: u64) -> Option<i64> {
+        self.state.leases().promise_s(id, now_us)
     }
 
     /// The lease with this id, if it exists.

@@ -112,8 +112,8 @@ pub enum Mark {
     LaneFull,
     /// A leader told a follower that a write which the follower had forwarded never arrived.
     ForwardMissing,
-    /// A leader has sent a follower the result of its lease renewals.
-    ForwardApplied,
+    /// A leader has promised the renewals of leases before they were committed.
+    LeasesPromised,
     /// Entries that touch many keys were applied by a worker, outside the event loop.
     AppliedBeside,
     /// A watcher received events.
@@ -211,7 +211,7 @@ const MARKS: [Mark; 70] = [
     Mark::Unknown,
     Mark::LaneFull,
     Mark::ForwardMissing,
-    Mark::ForwardApplied,
+    Mark::LeasesPromised,
     Mark::AppliedBeside,
     Mark::WatchTold,
     Mark::WatchForgotten,
@@ -335,7 +335,9 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         Observation::Sent { message, .. } => match message {
             PeerMessage::Forward(_) => Mark::Forwarded,
             PeerMessage::ForwardRefused(_) => Mark::ForwardRefused,
-            PeerMessage::ForwardApplied(_) => Mark::ForwardApplied,
+            PeerMessage::ExtendTimersReply(reply) if reply.promise.is_some() => {
+                Mark::LeasesPromised
+            }
             PeerMessage::ForwardMissing(_) => Mark::ForwardMissing,
             PeerMessage::DiskSpace { .. } => Mark::ToldOfSpace,
             _ => return None,

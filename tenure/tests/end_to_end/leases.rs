@@ -83,6 +83,31 @@ async fn a_lease_expires_on_time_despite_leader_and_cluster_crashes() {
     assert_eq!(response.await.expect("a list").into_inner().leases, []);
 }
 
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn keep_alives_are_served_while_the_disks_of_a_quorum_stall() {
+    let cluster = Cluster::in_process(3, |_| ()).await;
+    let leader = cluster.leader().await;
+    let followers = [1, 2].map(|step| cluster.members[(leader + step) % 3].client_port);
+    let client = cluster.members[leader].client();
+    let lease = grant(&client, 0, 5).await.expect("a lease");
+    attach(&client, "leased", lease).await;
+    let stall = |is_stalled| {
+        for port in followers {
+            crate::in_process::machine(port).set_disk_stalled(is_stalled);
+        }
+    };
+    let mut stream = KeepAlive::open(followers[0]).await.expect("a stream");
+    stall(true);
+    for _ in 0..20 {
+        let asked = Instant::now();
+        assert!((3..5).contains(&stream.renew(lease).await.expect("a response")));
+        assert!(asked.elapsed() < Duration::from_secs(1));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    stall(false);
+    assert_eq!(client.get("leased").await.expect("a read").as_deref(), Some(""));
+}
+
 /// Renews a lease on each member in turn, forever.
 ///
 /// Each renewal has a timeout well below the TTL, because a stopping member may not respond: disk
@@ -95,7 +120,7 @@ async fn renew_everywhere(ports: &[u16], lease: i64, ttl_s: i64) {
             keep_alive.renew(lease).await
         };
         if let Ok(Ok(lasts_s)) = tokio::time::timeout(TIME_LIMIT, renewal).await {
-            assert_eq!(lasts_s, ttl_s, "the lease is there");
+            assert!((1..=ttl_s).contains(&lasts_s), "the lease is there");
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

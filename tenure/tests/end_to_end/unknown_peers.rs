@@ -134,13 +134,8 @@ async fn an_unknown_peer_cannot_change_the_term_or_write() {
         let term = Term(header.raft_term);
         let incarnation = 1;
         let commands = vec![put(unknown_peer, 1, "hello"), put(unknown_peer, 2, "")];
-        let forward = PeerMessage::Forward(Forward {
-            term,
-            incarnation,
-            oldest_attempt: 1,
-            commands,
-            is_urgent: false,
-        });
+        let forward =
+            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt: 1, commands });
         let mut bytes = BytesMut::new();
         for message in consensus.chain([forward]) {
             encode_frame(&message, &mut bytes).expect("it is short");

@@ -8,13 +8,16 @@ use crate::fault::Fault;
 use crate::tree::VARIABLE;
 
 /// The model checker's scenarios that take at most a few seconds, with the fastest first.
-const SCENARIOS: [&str; 18] = [
+const SCENARIOS: [&str; 21] = [
     "election-small",
     "figure-8-small",
     "read-index-small",
     "joint-change-small",
     "early-commit-small",
     "early-read-small",
+    "extension-small",
+    "extension-figure-8",
+    "extension-old-configuration",
     "early-commit",
     "early-learner",
     "early-figure-8",
@@ -37,8 +40,8 @@ pub fn search_all(binary: &Path, faults: &[&Fault]) -> Result<bool, String> {
     if let Some(failure) = search(binary, "")? {
         return Err(format!("WITH NONE SWITCHED ON: {failure}"));
     }
-    let of_core =
-        faults.iter().filter(|fault| fault.edits.iter().all(|edit| edit.in_crate == "raft"));
+    let is_of_core = |fault: &Fault| fault.edits.iter().all(|edit| edit.in_crate == "raft");
+    let of_core = faults.iter().filter(|it| is_of_core(it) || it.name.starts_with("extension-"));
     let mut tried = 0;
     let mut found = 0;
     for fault in of_core {

@@ -17,8 +17,8 @@ use tenure_replica::record::{self, RecordError};
 use tenure_replica::skip::EntryName;
 use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
-    Acknowledged, BackupProgress, ExtendTimers, ExtendTimersReply, Forward, ForwardApplied,
-    ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, Repair, RequestId,
+    Acknowledged, BackupProgress, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
+    ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, Repair, RequestId,
 };
 
 use self::handshake::{parse_handshake, parse_handshake_reply, parse_request, parse_response};
@@ -105,9 +105,6 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::ForwardRefused(refused) => {
             Frame::Message(PeerMessage::ForwardRefused(parse_forward_refused(refused)?))
         }
-        pb::frame::Body::ForwardApplied(applied) => {
-            Frame::Message(PeerMessage::ForwardApplied(parse_forward_applied(applied)?))
-        }
         pb::frame::Body::ForwardProbe(probe) => {
             Frame::Message(PeerMessage::ForwardProbe(parse_forward_probe(probe)?))
         }
@@ -174,6 +171,7 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
                 led_term: Term(reply.led_term),
                 applied_time: ClusterTime(reply.applied_time_us),
                 voters_hash: reply.voters_hash,
+                promise: reply.promise,
             }))
         }
     })
@@ -336,13 +334,8 @@ fn parse_acknowledged(acknowledged: pb::Acknowledged) -> Result<Acknowledged, De
 }
 
 fn parse_forward(forward: pb::Forward) -> Result<Forward, DecodeError> {
-    let pb::Forward { term: number, incarnation, oldest_attempt, commands, is_urgent } = forward;
-    Ok(Forward { term: term(number)?, incarnation, oldest_attempt, commands, is_urgent })
-}
-
-fn parse_forward_applied(applied: pb::ForwardApplied) -> Result<ForwardApplied, DecodeError> {
-    let pb::ForwardApplied { incarnation, attempt, index: number, output } = applied;
-    Ok(ForwardApplied { incarnation, attempt, index: index(number)?, output })
+    let pb::Forward { term: number, incarnation, oldest_attempt, commands } = forward;
+    Ok(Forward { term: term(number)?, incarnation, oldest_attempt, commands })
 }
 
 fn parse_forward_refused(refused: pb::ForwardRefused) -> Result<ForwardRefused, DecodeError> {

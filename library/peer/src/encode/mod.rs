@@ -39,14 +39,6 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             pb::frame::Body::ForwardRefused(forward_refused(message))
         }
         PeerMessage::ForwardProbe(message) => pb::frame::Body::ForwardProbe(forward_probe(message)),
-        PeerMessage::ForwardApplied(applied) => {
-            pb::frame::Body::ForwardApplied(pb::ForwardApplied {
-                incarnation: applied.incarnation,
-                attempt: applied.attempt,
-                index: applied.index.0,
-                output: applied.output.clone(),
-            })
-        }
         PeerMessage::ForwardMissing(message) => {
             pb::frame::Body::ForwardMissing(forward_missing(message))
         }
@@ -78,6 +70,7 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
                 led_term: reply.led_term.0,
                 applied_time_us: reply.applied_time.0,
                 voters_hash: reply.voters_hash,
+                promise: reply.promise.clone(),
             })
         }
     };
@@ -299,7 +292,6 @@ fn forward(forward: &Forward) -> pb::Forward {
         incarnation: forward.incarnation,
         oldest_attempt: forward.oldest_attempt,
         commands: forward.commands.clone(),
-        is_urgent: forward.is_urgent,
     }
 }
 

@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 28, 29, 30"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 28, 29"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -70,8 +70,6 @@ pub mod frame {
         LatencyProbe(super::LatencyProbe),
         #[prost(message, tag = "29")]
         LatencyReply(super::LatencyReply),
-        #[prost(message, tag = "30")]
-        ForwardApplied(super::ForwardApplied),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -567,20 +565,6 @@ pub struct Forward {
     pub oldest_attempt: u64,
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub commands: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// Whether the sender asks for a ForwardApplied for each command.
-    #[prost(bool, tag = "5")]
-    pub is_urgent: bool,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ForwardApplied {
-    #[prost(fixed64, tag = "1")]
-    pub incarnation: u64,
-    #[prost(uint64, tag = "2")]
-    pub attempt: u64,
-    #[prost(uint64, tag = "3")]
-    pub index: u64,
-    #[prost(bytes = "bytes", tag = "4")]
-    pub output: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardRefused {
@@ -727,7 +711,7 @@ pub struct ExtendTimers {
     pub command: ::prost::bytes::Bytes,
 }
 /// The response to ExtendTimers, from a voter that has appended the command or is not the leader.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExtendTimersReply {
     #[prost(uint64, tag = "1")]
     pub incarnation: u64,
@@ -741,6 +725,9 @@ pub struct ExtendTimersReply {
     pub applied_time_us: u64,
     #[prost(fixed32, tag = "6")]
     pub voters_hash: u32,
+    /// What the leader's state machine promises for the command. From version 6.
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    pub promise: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// The leader's request for a StateReport, before it sends a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

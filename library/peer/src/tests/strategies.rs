@@ -13,9 +13,8 @@ use tenure_replica::identity::{
 use tenure_replica::takeover::{Digest, StateQuery, StateReport, TakeoverMessage};
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, ExtendTimers, ExtendTimersReply,
-    Forward, ForwardApplied, ForwardRefusal, ForwardRefused, LatencyReport, LogMatch, MemberChange,
-    MemberInfo, MembersChanged, PlacementMessage, ProbeId, Repair, RequestId, TransferNotice,
-    TransferReason,
+    Forward, ForwardRefusal, ForwardRefused, LatencyReport, LogMatch, MemberChange, MemberInfo,
+    MembersChanged, PlacementMessage, ProbeId, Repair, RequestId, TransferNotice, TransferReason,
 };
 
 use super::node;
@@ -230,6 +229,7 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
             led_term,
             applied_time: ClusterTime(time),
             voters_hash: (incarnation ^ time) as u32,
+            promise: (time % 2 == 0).then(|| vec![7; led as usize % 3].into()),
         })
     });
     let said = prop_oneof![
@@ -249,8 +249,7 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
 fn any_forwarding() -> impl Strategy<Value = PeerMessage> {
     let forward = (any_term(), any::<u64>(), any::<u64>(), vec(any_bytes(100), 0..5)).prop_map(
         |(term, incarnation, oldest_attempt, commands)| {
-            let is_urgent = incarnation % 2 == 0;
-            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands, is_urgent })
+            PeerMessage::Forward(Forward { term, incarnation, oldest_attempt, commands })
         },
     );
     let why = prop_oneof![
@@ -265,13 +264,7 @@ fn any_forwarding() -> impl Strategy<Value = PeerMessage> {
             PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why })
         },
     );
-    let applied = (any::<[u64; 2]>(), any_index(), vec(any::<u8>(), 0..20)).prop_map(
-        |([incarnation, attempt], index, output)| {
-            let output = output.into();
-            PeerMessage::ForwardApplied(ForwardApplied { incarnation, attempt, index, output })
-        },
-    );
-    prop_oneof![2 => forward, 1 => refused, 1 => applied]
+    prop_oneof![2 => forward, 1 => refused]
 }
 
 fn any_placement() -> impl Strategy<Value = PeerMessage> {

@@ -213,6 +213,7 @@ impl Executor<'_> {
             library_level: self.cluster.library_level.0,
             is_awaited,
             is_replay,
+            begins_term: self.cluster.last_term().is_some_and(|term| term != entry.id.term),
             ..Context::default()
         }
     }

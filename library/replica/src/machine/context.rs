@@ -49,6 +49,10 @@ pub struct Context<E = ()> {
     /// Whether this member may have applied the entry before its restart. The flag differs between
     /// members, so it must not affect the state.
     pub is_replay: bool,
+    /// Whether the entry is the first of its term. The same on all members. It is false until the
+    /// cluster has a feature level, and for the first entry after a restore.
+    #[doc(hidden)]
+    pub begins_term: bool,
     pub(crate) events: Vec<E>,
     pub(crate) garbage: Vec<Garbage>,
     pub(crate) kept_output: Option<Bytes>,
@@ -68,6 +72,7 @@ impl<E> Default for Context<E> {
             library_level: LibraryLevel::LATEST.0,
             is_awaited: true,
             is_replay: false,
+            begins_term: false,
             events: Vec::new(),
             garbage: Vec::new(),
             kept_output: None,
@@ -113,6 +118,7 @@ impl<E> Context<E> {
             library_level: self.library_level,
             is_awaited: self.is_awaited,
             is_replay: self.is_replay,
+            begins_term: self.begins_term,
             ..Context::default()
         }
     }

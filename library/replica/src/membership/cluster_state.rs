@@ -194,6 +194,11 @@ impl ClusterState {
         }
     }
 
+    /// The term of the last applied entry, if the log has a digest.
+    pub(crate) fn last_term(&self) -> Option<Term> {
+        self.log.as_ref().map(|log| log.mark().end.id.term)
+    }
+
     pub(crate) fn log_hash(&self) -> Option<u64> {
         self.log.as_ref().map(LogDigest::hash)
     }

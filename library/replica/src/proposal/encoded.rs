@@ -28,7 +28,6 @@ pub struct EncodedWrite {
     pub(crate) term: Option<Term>,
     pub(crate) level: FeatureLevel,
     pub(crate) needs_space: bool,
-    pub(crate) is_urgent: bool,
 }
 
 impl EncodedWrite {
@@ -54,7 +53,6 @@ impl EncodedWrite {
             term: conditions.term,
             level: command::level_of(command),
             needs_space: command.needs_space(),
-            is_urgent: command.is_urgent(),
         }
     }
 
@@ -66,7 +64,6 @@ impl EncodedWrite {
             term: None,
             level: FeatureLevel(0),
             needs_space: false,
-            is_urgent: false,
         }
     }
 

@@ -156,9 +156,7 @@ impl Replica {
         match message {
             PeerMessage::Raft(envelope) => self.step_raft(from, envelope),
             PeerMessage::Forward(forward) => {
-                if !forward.is_urgent {
-                    self.health.on_forward_bytes(self.shared.now, from);
-                }
+                self.health.on_forward_bytes(self.shared.now, from);
                 let level = self.levels.allowed_level(self.slot.cluster());
                 self.requests.on_forward(
                     &mut self.shared,
@@ -176,13 +174,6 @@ impl Replica {
             }
             PeerMessage::ForwardMissing(lacked) => {
                 self.requests.on_forward_missing(&mut self.shared, from, &lacked);
-            }
-            PeerMessage::ForwardApplied(applied) => {
-                // The output may show this member's state, which must not be older than before.
-                if let Some(machine) = self.slot.machine().filter(|_| self.has_caught_up()) {
-                    let level = self.levels.allowed_level(self.slot.cluster());
-                    self.requests.on_forward_applied(&mut self.shared, machine, level, &applied);
-                }
             }
             PeerMessage::ChangeMembers(asked) => {
                 self.membership.on_change_members(&mut self.shared, from, asked);
@@ -216,7 +207,7 @@ impl Replica {
             PeerMessage::Placement(message) => self.on_placement_message(from, message),
             PeerMessage::ExtendTimers(message) => {
                 let level = self.levels.allowed_level(self.slot.cluster());
-                self.requests.on_extend_timers(&mut self.shared, level, from, message);
+                self.requests.on_extend_timers(&mut self.shared, &self.slot, level, from, message);
             }
             PeerMessage::ExtendTimersReply(reply) => {
                 self.requests.on_extension_reply(&mut self.shared, from, reply);
@@ -321,7 +312,6 @@ impl Replica {
             PeerMessage::Raft(envelope) => self.shared.node.on_not_sent(self.shared.now, &envelope),
             // These messages need no action: requests are retried, and reports are repeated.
             PeerMessage::ForwardRefused(_)
-            | PeerMessage::ForwardApplied(_)
             | PeerMessage::ForwardProbe(_)
             | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)

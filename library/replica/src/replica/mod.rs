@@ -243,16 +243,25 @@ impl Replica {
     /// Proposes a command that postpones timers of the state machine, such as a lease renewal, and
     /// responds without waiting for any disk.
     ///
-    /// This is useful only for a state machine that restarts those timers in each new term. The
+    /// This is useful only for a state machine that postpones those timers in each new term. The
     /// command must be harmless if it is applied late or twice.
     ///
-    /// The result always arrives as a [`Reply::Read`]. Success means that the command will be
-    /// applied or a new term begins after this call, and that this member's state is at most a few
-    /// seconds behind. A further call makes a pending call fail.
-    pub fn extend_timers(&mut self, now: Time, command: &AnyCommand) -> RequestId {
+    /// The result arrives as a [`Reply::Read`], at the latest after `timeout_us`. Success means
+    /// that the command will be applied or a new term begins after this call. It also means that
+    /// the leader has made [a promise](Self::take_promise), or that this member's state is at most
+    /// a few seconds behind.
+    pub fn extend_timers(&mut self, now: Time, command: &AnyCommand, timeout_us: u64) -> RequestId {
         self.shared.observe(now);
         let level = self.levels.allowed_level(self.slot.cluster());
-        self.requests.extend_timers(&mut self.shared, level, command.erased())
+        let deadline = self.shared.now.after(timeout_us);
+        self.requests.extend_timers(&mut self.shared, &self.slot, level, command.erased(), deadline)
+    }
+
+    /// Removes and returns what the leader's state machine has promised for a successful call of
+    /// [`Self::extend_timers`]. The promise is kept until the call's timeout.
+    #[doc(hidden)]
+    pub fn take_promise(&mut self, request: RequestId) -> Option<Bytes> {
+        self.requests.take_promise(request)
     }
 
     /// Requests a membership change. The result always arrives as a

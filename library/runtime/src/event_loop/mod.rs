@@ -100,6 +100,7 @@ struct EventLoop {
     alarm: Alarm,
     proposals: BTreeMap<RequestId, Proposer>,
     reads: BTreeMap<RequestId, Box<dyn Query>>,
+    extensions: BTreeMap<RequestId, requests::Extender>,
     changes: BTreeMap<RequestId, oneshot::Sender<Result<ChangeApplied, ChangeFailure>>>,
     /// Pending queries of the local replica (`Request::Inspect`). They run after the current batch
     /// of inputs, or later if a worker thread is using the state machine.
@@ -139,6 +140,7 @@ pub(crate) async fn run(replica: Replica, context: Context) -> Result<(), Stop> 
         alarm: Alarm::new(),
         proposals: BTreeMap::new(),
         reads: BTreeMap::new(),
+        extensions: BTreeMap::new(),
         changes: BTreeMap::new(),
         inspections: Vec::new(),
         local_reads: Vec::new(),
@@ -226,8 +228,8 @@ impl EventLoop {
                 self.proposals.insert(self.replica.propose_encoded(now, write), proposer);
             }
             Request::Read(query) => drop(self.reads.insert(self.replica.read(now), query)),
-            Request::ExtendTimers(command, query) => {
-                self.reads.insert(self.replica.extend_timers(now, &command), query);
+            Request::ExtendTimers(it, reply) => {
+                self.extensions.insert(self.replica.extend_timers(now, &it.0, it.1), reply);
             }
             Request::Chunk(request) => self.backup.request = Some(request),
             Request::Entries(request) => {
@@ -395,6 +397,12 @@ impl EventLoop {
 
     fn response(&mut self, request: RequestId, reply: Reply<AnyOutput>) -> Option<Response> {
         let Metrics { proposals_failed, reads_failed, .. } = &self.context.metrics;
+        if let Reply::Read(outcome) = reply
+            && let Some(extender) = self.extensions.remove(&request)
+        {
+            let promise = outcome.map(|()| self.replica.take_promise(request));
+            return Some(Response::Other(Box::new((extender, promise))));
+        }
         // That is also the response to closing a session.
         let is_end_of_session = matches!(reply, Reply::Write(Err(Failure::SessionExpired)));
         if !is_end_of_session

@@ -34,9 +34,8 @@ pub(crate) enum Request {
     /// A linearizable read. The query runs after a ReadIndex round.
     Read(Box<dyn Query>),
     /// A command that postpones timers of the state machine, such as a lease renewal, without
-    /// waiting for a disk write. The `Query` responds to the caller once the command is guaranteed
-    /// to take effect: see `Replica::extend_timers`.
-    ExtendTimers(AnyCommand, Box<dyn Query>),
+    /// waiting for a disk write, and its timeout in microseconds: see `Replica::extend_timers`.
+    ExtendTimers(Box<(AnyCommand, u64)>, Extender),
     /// A query of the local replica, without a ReadIndex round. The query runs after the event
     /// loop's current batch of inputs.
     Inspect(Box<dyn Query>),
@@ -58,6 +57,9 @@ pub(crate) struct ChangeRequest {
     pub(crate) credentials: Option<Bytes>,
     pub(crate) reply: oneshot::Sender<Result<ChangeApplied, ChangeFailure>>,
 }
+
+/// The caller that waits for an extension of timers, and for the leader's promise.
+pub(crate) type Extender = oneshot::Sender<Result<Option<Bytes>, Failure>>;
 
 /// The caller that waits for a proposal.
 pub(crate) struct Proposer {

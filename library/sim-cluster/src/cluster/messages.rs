@@ -200,7 +200,6 @@ fn is_question(message: &PeerMessage) -> bool {
         }
         PeerMessage::Raft(envelope) => matches!(envelope.message, Message::ReadIndex { .. }),
         PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardApplied(_)
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }

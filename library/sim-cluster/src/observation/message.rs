@@ -5,8 +5,7 @@ use std::fmt;
 use tenure_raft::{Envelope, Message, NodeId};
 use tenure_replica::takeover::TakeoverMessage;
 use tenure_replica::{
-    Acknowledged, Forward, ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefused,
-    PeerMessage, Repair,
+    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefused, PeerMessage, Repair,
 };
 
 /// A wrapper that displays a peer message in the notation of traces.
@@ -33,13 +32,6 @@ impl fmt::Display for ShownMessage<'_> {
                     self.from,
                     self.to,
                     commands.len()
-                )
-            }
-            PeerMessage::ForwardApplied(ForwardApplied { incarnation, attempt, index, .. }) => {
-                write!(
-                    f,
-                    "{} → {} ForwardApplied incarnation {incarnation} attempt {attempt} at {index}",
-                    self.from, self.to
                 )
             }
             PeerMessage::ForwardRefused(ForwardRefused { term, incarnation, attempts, why }) => {
@@ -137,7 +129,7 @@ pub fn kind_of(message: &PeerMessage) -> isize {
     match message {
         PeerMessage::Raft(_) => 0,
         PeerMessage::Forward(_) => 1,
-        PeerMessage::ForwardRefused(_) | PeerMessage::ForwardApplied(_) => 2,
+        PeerMessage::ForwardRefused(_) => 2,
         PeerMessage::ForwardProbe(_) => 3,
         PeerMessage::ForwardMissing(_) => 4,
         PeerMessage::ChangeMembers(_) => 5,

@@ -105,8 +105,9 @@ impl LeaseService {
             let unknown = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
             let Some(lease) = state.lease(id) else { return unknown };
             let attached = if keys { state.leased_keys(id).cloned().collect() } else { Vec::new() };
+            let left_s = (state.lease_expiry_us(lease).saturating_sub(time.0) / MICROS) as i64;
             pb::LeaseTimeToLiveResponse {
-                ttl: forwarded.unwrap_or((lease.end_us.saturating_sub(time.0) / MICROS) as i64),
+                ttl: forwarded.unwrap_or(left_s.min(lease.ttl_s)),
                 granted_ttl: lease.ttl_s,
                 keys: attached,
                 ..unknown

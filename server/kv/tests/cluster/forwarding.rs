@@ -25,7 +25,6 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         }
         PeerMessage::Raft(_)
         | PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardApplied(_)
         | PeerMessage::ForwardProbe(_)
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)
@@ -86,7 +85,6 @@ fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
         }
         PeerMessage::Raft(_)
         | PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardApplied(_)
         | PeerMessage::ForwardProbe(_)
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)

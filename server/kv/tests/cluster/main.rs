@@ -12,6 +12,7 @@ mod full_disks;
 mod harness;
 mod incremental;
 mod members;
+mod promises;
 mod read_replicas;
 mod survivors;
 mod three_members;

@@ -287,7 +287,7 @@ fn a_leader_that_is_cut_off_does_not_extend_timers() {
     let now = cluster.now();
     let command = Proposal(Command::compact(1));
     let request =
-        cluster.replica_mut(leader).extend_timers(now, &AnyCommand::new::<Kv>(command.clone()));
+        cluster.replica_mut(leader).extend_timers(now, &AnyCommand::new::<Kv>(command), 400_000);
     assert!(matches!(cluster.await_reply(leader, request), Reply::Read(Err(_))));
 }
 
@@ -299,7 +299,7 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
         let now = cluster.now();
         let command = Proposal(Command::compact(1));
         let request =
-            cluster.replica_mut(stale).extend_timers(now, &AnyCommand::new::<Kv>(command.clone()));
+            cluster.replica_mut(stale).extend_timers(now, &AnyCommand::new::<Kv>(command), 400_000);
         matches!(cluster.await_reply(stale, request), Reply::Read(Ok(())))
     };
     assert!(extend(&mut cluster));
@@ -344,7 +344,6 @@ fn a_lost_membership_request_is_retried() {
         PeerMessage::Raft(_)
         | PeerMessage::Forward(_)
         | PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardApplied(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
         | PeerMessage::Takeover(_)

@@ -75,13 +75,7 @@ fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
         .flat_map(|&term| consensus.iter().map(move |it| raft(to, term, it.clone())))
         .collect();
     let commands = vec![command_of(UNKNOWN_PEER, 1, 1, &put("lie"))];
-    lies.push(PeerMessage::Forward(Forward {
-        term,
-        incarnation: 1,
-        oldest_attempt: 1,
-        commands,
-        is_urgent: false,
-    }));
+    lies.push(PeerMessage::Forward(Forward { term, incarnation: 1, oldest_attempt: 1, commands }));
     let change = MemberChange::Remove { id: id(to % 3 + 1) };
     lies.push(PeerMessage::ChangeMembers(ChangeMembers {
         caller: None,
@@ -183,7 +177,6 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
         }
         PeerMessage::Raft(_)
         | PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardApplied(_)
         | PeerMessage::ForwardProbe(_)
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)

@@ -1,13 +1,14 @@
-//! The task that proposes lease renewals, batched by [`Renewals`].
+//! The task that proposes and extends lease renewals, batched by [`Renewals`].
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prometheus_client::metrics::counter::Counter;
-use tenure_kv::{KeptAlive, Kv, Proposal, Renewals, Written};
+use tenure_kv::{KeptAlive, Kv, KvReplica, Proposal, RenewalBatch, Renewals, Replica, Written};
 use tenure_raft::{ClusterTime, Time};
-use tenure_runtime::{Failure, Leadership, Member};
+use tenure_runtime::{Failure, Member};
 use tenure_store::{Command, LeaseCommand, LeaseResponse, Response, Work};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -56,7 +57,14 @@ async fn run(
 ) {
     let mut renewals = Renewals::default();
     let mut in_flight = FuturesUnordered::new();
+    let mut extensions = FuturesUnordered::new();
     let started = Instant::now();
+    let now = || Time(started.elapsed().as_micros() as u64);
+    let respond = |renewal: Renewal, result: Result<KeptAlive, Failure>| {
+        renewed.inc_by(result.is_ok().into());
+        // The client may have disconnected.
+        let _ = renewal.reply.send(result);
+    };
     let push = |renewals: &mut Renewals<Renewal>, renewal: Renewal| {
         let lease = renewal.lease;
         renewals.push(renewal, lease);
@@ -67,20 +75,29 @@ async fn run(
         {
             push(&mut renewals, renewal);
         }
-        if let Some(batch) = renewals.begin(Time(started.elapsed().as_micros() as u64)) {
+        if let Some(batch) = renewals.begin(now()) {
             let outcome = renew(&member, predecessor.as_deref(), batch.proposal());
             in_flight.push(async { (batch, outcome.await) });
+        }
+        if let Some(batch) = renewals.begin_extension(now()) {
+            let promise = extend(&member, predecessor.as_deref(), batch.proposal());
+            extensions.push(async { (batch, promise.await) });
         }
         let deadline = renewals.next_deadline();
         let due = async { sleep_until(started + Duration::from_micros(deadline.0)).await };
         tokio::select! {
             biased;
-            Some((batch, (written, now))) = in_flight.next() => {
-                for (renewal, result) in renewals.finish(batch, written) {
-                    let result = result.map(|kept| kept.at(now.0));
-                    renewed.inc_by(result.is_ok().into());
-                    // The client may have disconnected.
-                    let _ = renewal.reply.send(result);
+            Some((batch, (written, time))) = in_flight.next() => {
+                for (renewal, result) in renewals.finish(&batch, written) {
+                    respond(renewal, result.map(|kept| kept.at(time.0)));
+                }
+            }
+            Some((batch, promised)) = extensions.next() => {
+                let Some((promise, (revision, time))) = promised else { continue };
+                for (renewal, result) in
+                    renewals.on_promise(now(), &batch, &promise, revision, time.0)
+                {
+                    respond(renewal, result);
                 }
             }
             () = due, if deadline < Time::NEVER => {}
@@ -104,33 +121,28 @@ async fn renew(
         return (outcome, ClusterTime(0));
     }
     let began = Instant::now();
-    let outcome = propose_to_each_leader(member, batch).await;
+    let outcome = member.propose(batch).await.map_err(|error| error.failure());
     if began.elapsed() < NEGLIGIBLE_DELAY {
         return (outcome, ClusterTime(0));
     }
-    match member.inspect(tenure_kv::Replica::cluster_time).await {
+    match member.inspect(Replica::cluster_time).await {
         Ok(now) => (outcome, now),
         Err(failure) => (Err(failure), ClusterTime(0)),
     }
 }
 
-/// Proposes a batch, and again whenever another leader takes over, until one attempt has finished.
-///
-/// A member learns that its first attempt is lost only when it applies an entry of the new term,
-/// which one that lags may not do in time. Renewing a lease twice does no harm.
-async fn propose_to_each_leader(member: &Member<Kv>, batch: Proposal) -> Result<Written, Failure> {
-    let mut leadership = member.leadership();
-    let mut attempts = FuturesUnordered::new();
-    loop {
-        let term = leadership.borrow_and_update().term;
-        attempts.push(member.propose(batch.clone()));
-        let has_new_leader = |it: &Leadership| it.term > term && it.leader_id.is_some();
-        tokio::select! {
-            biased;
-            Some(outcome) = attempts.next() => return outcome.map_err(|error| error.failure()),
-            Ok(()) = async { leadership.wait_for(has_new_leader).await.map(drop) } => {}
-        }
+/// Extends a batch without waiting for its entry. Returns the leader's promise, with this member's
+/// own revision and cluster time: as in etcd, a later read here must not show less.
+async fn extend(
+    member: &Member<Kv>,
+    predecessor: Option<&dyn Predecessor>,
+    batch: Proposal,
+) -> Option<(Bytes, (i64, ClusterTime))> {
+    if predecessor.is_some_and(Predecessor::is_followed) {
+        return None;
     }
+    let promise = member.extend_timers(batch, RenewalBatch::EXTENSION_TIMEOUT_US).await.ok()??;
+    Some((promise, member.inspect(Replica::own_position).await.ok()??))
 }
 
 /// Forwards a batch of renewals to etcd's leader during a migration. Returns `None` if the member

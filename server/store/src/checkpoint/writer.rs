@@ -87,8 +87,9 @@ impl Writer {
         let mut payload = Vec::new();
         payload.extend_from_slice(MAGIC);
         let tables = &self.snapshot.state().tables;
-        let is_level_3 =
-            tables.sessions.has_converted() || tables.tree.migration() != Migration::NotBegun;
+        let is_level_3 = tables.sessions.has_converted()
+            || tables.leases.has_grace_periods()
+            || tables.tree.migration() != Migration::NotBegun;
         payload.push(if is_level_3 { LEVEL_3_VERSION } else { FORMAT_VERSION });
         put_signed(self.since.revision, &mut payload);
         put_varint(self.snapshot.applied_index(), &mut payload);

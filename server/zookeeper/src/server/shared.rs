@@ -353,7 +353,10 @@ impl Server {
                 && self
                     .service
                     .member()
-                    .extend_timers(Proposal(Command::Znodes(command)))
+                    .extend_timers(
+                        Proposal(Command::Znodes(command)),
+                        tenure_kv::zookeeper::Renewal::TIMEOUT_US,
+                    )
                     .await
                     .is_ok()
             {

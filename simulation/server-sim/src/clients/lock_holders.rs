@@ -30,8 +30,8 @@ pub(super) trait Session: Sized {
 
     async fn open(cluster: &Cluster) -> Option<Self>;
 
-    /// Renews the session, and returns whether it still exists.
-    async fn renew(&mut self, cluster: &Cluster) -> Option<bool>;
+    /// Renews the session, and returns for how long it lasts: zero if it has ended.
+    async fn renew(&mut self, cluster: &Cluster) -> Option<Duration>;
 
     /// Tries to acquire the lock, and returns whether this session holds it.
     async fn try_lock(&mut self) -> Option<bool>;
@@ -73,11 +73,11 @@ async fn use_session<S: Session>(
             return None;
         }
         let sent_at = Instant::now();
-        let Some(exists) = session.renew(cluster).await else {
+        let Some(ttl) = session.renew(cluster).await else {
             has_lost_contact = true;
             continue;
         };
-        if !exists {
+        if ttl.is_zero() {
             return None;
         }
         if !is_holder {
@@ -87,7 +87,7 @@ async fn use_session<S: Session>(
         if !is_holder || cluster.rollbacks.get() != rollbacks {
             continue;
         }
-        holders.borrow_mut().insert(client, sent_at + TTL);
+        holders.borrow_mut().insert(client, sent_at + ttl);
         let count = holders.borrow().values().filter(|&&until| until > Instant::now()).count();
         let since_recovery = cluster.recovered_at.get().map_or(Duration::ZERO, |at| at.elapsed());
         if since_recovery > TTL {
@@ -141,12 +141,12 @@ impl Session for EtcdSession {
         Some(EtcdSession { lease: leases::grant(&client, TTL).await?.id, client })
     }
 
-    async fn renew(&mut self, cluster: &Cluster) -> Option<bool> {
-        let exists = leases::renew(&self.client, self.lease).await;
-        if exists.is_none() {
+    async fn renew(&mut self, cluster: &Cluster) -> Option<Duration> {
+        let ttl = leases::renew(&self.client, self.lease).await;
+        if ttl.is_none() {
             self.client = cluster.dialer.root(cluster.any_member(), TIMEOUT).await?;
         }
-        exists
+        ttl
     }
 
     async fn try_lock(&mut self) -> Option<bool> {

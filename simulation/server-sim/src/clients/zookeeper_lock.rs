@@ -64,12 +64,12 @@ impl Session for ZooKeeperSession {
         session.connect(cluster).await?.then_some(session)
     }
 
-    async fn renew(&mut self, cluster: &Cluster) -> Option<bool> {
+    async fn renew(&mut self, cluster: &Cluster) -> Option<std::time::Duration> {
         if self.connection.is_none() {
-            return self.connect(cluster).await;
+            return Some(TTL * u32::from(self.connect(cluster).await?));
         }
         let (error, _) = self.call(Request::Sync).await?;
-        (error == 0).then_some(true)
+        (error == 0).then_some(TTL)
     }
 
     async fn try_lock(&mut self) -> Option<bool> {

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{Entry, EntryId, Index, NodeId, ReadId, RoleKind, Term};
 
+use super::extension::Extension;
+use super::property::require;
 use super::server::{Output, Server};
-use crate::checkers::{CheckResult, Violation};
+use crate::checkers::CheckResult;
 
 /// The facts that the safety checks need about the steps that led to a state: past leaders,
 /// entries, commits and pending reads.
@@ -22,6 +24,7 @@ pub(super) struct History {
     committed: Vec<(EntryId, Term)>,
     /// For each pending read, the number of entries that were committed when it began.
     reads: BTreeMap<(NodeId, ReadId), usize>,
+    extension: Option<Extension>,
 }
 
 impl History {
@@ -61,6 +64,7 @@ impl History {
             self.commit(id, entry.id, term)?;
         }
         self.check_completeness()?;
+        self.check_extension(after, output)?;
         for &(read, Index(index)) in &output.ready_reads {
             let needed = self.reads.remove(&(id, read)).unwrap_or_default();
             require("read-sees-committed", index as usize >= needed, || {
@@ -74,6 +78,17 @@ impl History {
             })?;
         }
         Ok(())
+    }
+
+    fn check_extension(&mut self, server: &Server, output: &Output) -> CheckResult {
+        if let Some(testimony) = output.testimony {
+            let latest_term = self.leaders.keys().next_back().copied().unwrap_or_default();
+            let led = self.leaders.iter().rfind(|(_, (id, _))| *id == server.node.id());
+            let extension = self.extension.get_or_insert_with(|| Extension::new(latest_term));
+            extension.on_response(server, testimony, led.map_or(Term(0), |(&term, _)| term))?;
+        }
+        let committed = self.committed.iter().map(|&(entry, _)| entry);
+        self.extension.as_ref().map_or(Ok(()), |it| it.check_promise(committed))
     }
 
     fn match_log(&mut self, id: NodeId, log: &[Entry]) -> CheckResult {
@@ -115,9 +130,4 @@ impl History {
         }
         Ok(())
     }
-}
-
-/// Returns a violation of the rule named `checker` if `holds` is false.
-fn require(checker: &'static str, holds: bool, cause: impl FnOnce() -> String) -> CheckResult {
-    if holds { Ok(()) } else { Err(Violation { checker, cause: cause() }) }
 }

@@ -1,6 +1,7 @@
 //! A model checker: drives the real [`Node`](tenure_raft::Node) through every order of deliveries,
 //! duplicates, losses, timeouts, disk writes and crashes within small bounds. It checks the five
-//! properties of the paper's figure 3, and that reads see all committed entries.
+//! properties of the paper's figure 3, that reads see all committed entries, and that an extension
+//! of timers holds.
 //!
 //! The network is the set of all messages that were ever sent: any of them may be delivered at any
 //! time, repeatedly or never. The search is breadth first, so a counterexample is a shortest one.
@@ -13,7 +14,9 @@
 //! assert!(search(&scenario).expect("Raft is safe").states > 100);
 //! ```
 
+mod extension;
 mod history;
+mod property;
 mod scenarios;
 mod search;
 mod server;

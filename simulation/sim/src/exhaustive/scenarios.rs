@@ -57,6 +57,13 @@ fn voters(numbers: &[u64]) -> Configuration {
     Configuration::from_voters(numbers.iter().filter_map(|&number| NodeId::new(number)))
 }
 
+fn weighted(weights: &[u32]) -> Configuration {
+    let ids = (1..).filter_map(NodeId::new);
+    let voters =
+        ids.zip(weights).fold(Voters::default(), |all, (id, &votes)| all.with_voter(id, votes));
+    Configuration { voters, ..Configuration::default() }
+}
+
 /// Creates the durable state of a server in a cluster of three, with the current term `term` and
 /// one entry for each of `entry_terms`.
 fn disk(term: u64, entry_terms: &[u64]) -> Image {
@@ -94,6 +101,7 @@ impl Scenario {
     pub fn all() -> Vec<Scenario> {
         let mut all = Scenario::of_plain_raft();
         all.extend(Scenario::of_early_commit());
+        all.extend(Scenario::of_extensions());
         all.push(Scenario::of_stale_notice());
         all.sort_by_key(|scenario| !scenario.name.ends_with("-small"));
         all
@@ -202,13 +210,6 @@ impl Scenario {
         let write = || allow(1, Propose, &[1]);
         let read = |servers| allow(1, Read, servers);
         let timeout = |servers| allow(1, Timeout, servers);
-        let weighted = |votes: &[u32]| {
-            let ids = (1..).filter_map(NodeId::new);
-            let voters = ids
-                .zip(votes)
-                .fold(Voters::default(), |all, (id, &votes)| all.with_voter(id, votes));
-            Configuration { voters, ..Configuration::default() }
-        };
         // n4 stands for two voters of five, which keeps the search small.
         let of_five =
             |disk| Image { snapshot: Image::new(weighted(&[1, 1, 1, 2])).snapshot, ..disk };
@@ -294,6 +295,51 @@ impl Scenario {
         ]
     }
 
+    /// Creates the scenarios in which the voters respond to a request to extend timers.
+    fn of_extensions() -> Vec<Scenario> {
+        use Input::{Change, Crash, Extend, LoseQuorum, Timeout};
+        let new = |name, last_term, allowances| Scenario {
+            first_leader: Some(1),
+            cut: &[(1, 3)],
+            carries_heartbeats: false,
+            ..Scenario::new(name, last_term, allowances)
+        };
+        let extend = |servers| allow(2, Extend, servers);
+        let timeout = |servers| allow(1, Timeout, servers);
+        let faults = [allow(1, Crash, &[1, 2]), allow(1, LoseQuorum, &[1])];
+        vec![
+            new("extension-small", 2, vec![timeout(&[3]), extend(&[1, 2, 3])]),
+            Scenario {
+                slow_disks: &[2],
+                ..new(
+                    "extension-with-crash",
+                    2,
+                    [timeout(&[3]), extend(&[1, 2, 3])].into_iter().chain(faults).collect(),
+                )
+            },
+            // n3 may commit an entry that n1 has never seen, unless n1 has committed one.
+            Scenario {
+                disks: vec![disk(2, &[1]), disk(2, &[]), disk(3, &[2])],
+                first_leader: None,
+                ..new("extension-figure-8", 4, vec![timeout(&[1]), timeout(&[3]), extend(&[1, 2])])
+            },
+            // n2 misses a change, after which n3 is a quorum by itself.
+            Scenario {
+                cut: &[(2, 3)],
+                loses: |it| it.to.as_u64() == 2,
+                ..new(
+                    "extension-old-configuration",
+                    2,
+                    vec![
+                        allow(1, Change(weighted(&[1, 1, 3])), &[1]),
+                        timeout(&[3]),
+                        extend(&[1, 2]),
+                    ],
+                )
+            },
+        ]
+    }
+
     /// Creates the scenario in which a notice of an earlier term must not count:
     ///
     /// 1. n1 leads, brings n3 up to date, and announces its own entry 2 to the learner n4.
@@ -342,7 +388,12 @@ impl Scenario {
     pub(super) fn servers(&self) -> impl Iterator<Item = Server> {
         (1..).zip(&self.disks).map(|(number, disk)| {
             let id = NodeId::new(number as u64).expect("it is not 0");
-            Server::new(id, disk.clone(), self.slow_disks.contains(&number), self.has_early_commit)
+            let has_slow_disk = self.slow_disks.contains(&number);
+            let mut server = Server::new(id, disk.clone(), has_slow_disk, self.has_early_commit);
+            if self.allowances.iter().any(|it| it.input == Input::Extend) {
+                server.record_votes();
+            }
+            server
         })
     }
 

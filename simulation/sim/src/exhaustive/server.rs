@@ -7,6 +7,7 @@ use tenure_raft::{
     Configuration, Entry, Envelope, Index, Message, Node, NodeId, Options, ReadId, RoleKind, Time,
 };
 use tenure_raft_driver::{Driver, Image, Job, NodeIo, Scheduler};
+use tenure_replica::extension_quorum::{Testimony, Votes};
 
 /// An event that the model checker can apply to a server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -20,6 +21,9 @@ pub(super) enum Input {
     LoseQuorum,
     Propose,
     Read,
+    /// The request to extend timers arrives, and the server responds. A search has one such
+    /// request, which is sent just before it first arrives.
+    Extend,
     Change(Configuration),
     /// A leader disables early commit, until it restarts.
     DisableEarlyCommit,
@@ -36,6 +40,7 @@ pub(super) struct Output {
     pub(super) applied: Vec<Entry>,
     pub(super) begun_read: Option<ReadId>,
     pub(super) ready_reads: Vec<(ReadId, Index)>,
+    pub(super) testimony: Option<Testimony>,
 }
 
 /// A Raft node with its disk. The clock advances only at the node's own timeouts, and the random
@@ -46,6 +51,8 @@ pub(super) struct Server {
     /// The node's log, including the entries that are not durable yet.
     pub(super) log: Vec<Entry>,
     io: NodeIo,
+    /// `None` in a search without [`Input::Extend`], whose states it would multiply.
+    votes: Option<Votes>,
     has_slow_disk: bool,
     /// Whether the node starts with early commit enabled.
     has_early_commit: bool,
@@ -83,6 +90,7 @@ impl Server {
             node,
             log: disk.entries.clone(),
             io: NodeIo::new(disk),
+            votes: None,
             has_slow_disk,
             has_early_commit,
             arrivals_during_write: 0,
@@ -91,6 +99,11 @@ impl Server {
         };
         Transition { server: &mut server, output: Output::default() }.drain(id);
         server
+    }
+
+    /// Begins to record the server's votes, as a process does at its start.
+    pub(super) fn record_votes(&mut self) {
+        self.votes.insert(Votes::default()).assume_vote(self.node.current_term());
     }
 
     /// Handles an input, and returns its effects; `None` if the input cannot happen in this state.
@@ -114,6 +127,9 @@ impl Server {
         let restored = self.io.disk.restored();
         self.node = Node::new(self.node.id(), options(), self.starts, restored, self.now);
         self.node.set_early_commit(self.now, self.has_early_commit);
+        if self.votes.is_some() {
+            self.record_votes();
+        }
     }
 }
 
@@ -150,6 +166,12 @@ impl Transition<'_> {
                 self.call(id, |node, now| node.propose(now, Bytes::from_static(b"x"))).ok()?;
             }
             Input::Read => self.output.begun_read = Some(self.call(id, Node::read_index).ok()?),
+            Input::Extend => {
+                if leads {
+                    self.call(id, |node, now| node.propose(now, Bytes::from_static(b"e"))).ok()?;
+                }
+                self.output.testimony = Some(self.server.votes?.testify(&self.server.node));
+            }
             Input::Change(target) => {
                 self.call(id, |node, now| node.change_membership(now, target, true)).ok()?;
             }
@@ -190,6 +212,9 @@ impl Scheduler for Transition<'_> {
     }
 
     fn send(&mut self, envelope: Envelope) {
+        if let Some(votes) = &mut self.server.votes {
+            votes.on_send(&envelope);
+        }
         self.output.sent.push(envelope);
     }
 
@@ -213,7 +238,11 @@ impl Scheduler for Transition<'_> {
     }
 
     fn on_drained(&mut self, _: NodeId) {
-        self.server.node.reseed(0);
+        let Server { node, votes, .. } = &mut *self.server;
+        if let Some(votes) = votes.as_mut().filter(|_| node.role() == RoleKind::Leader) {
+            votes.on_elected(node.current_term());
+        }
+        node.reseed(0);
         self.server.log = self.server.io.disk_after_writes().entries;
     }
 }
@@ -227,6 +256,7 @@ impl fmt::Display for Input {
             Input::LoseQuorum => f.write_str("hears no quorum"),
             Input::Propose => f.write_str("gets a command"),
             Input::Read => f.write_str("gets a read"),
+            Input::Extend => f.write_str("is asked to extend timers"),
             Input::Change(target) => write!(f, "is asked to change to {target}"),
             Input::DisableEarlyCommit => f.write_str("disables early commit"),
             Input::Sync => f.write_str("finishes a write"),

@@ -187,9 +187,6 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         PeerMessage::ForwardProbe(question) => {
             [question.term.0, question.oldest_attempt, question.attempts.len() as u64]
         }
-        PeerMessage::ForwardApplied(applied) => {
-            [applied.index.0, applied.incarnation, applied.attempt]
-        }
         PeerMessage::ForwardMissing(lacked) => {
             [lacked.term.0, lacked.incarnation, lacked.attempts.len() as u64]
         }

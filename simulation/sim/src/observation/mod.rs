@@ -39,6 +39,8 @@ pub enum Activity<'a> {
         /// The time that the leader stamped on the entry, on a cluster-wide clock that runs only
         /// while there is a leader.
         time: ClusterTime,
+        /// Whether the entry is the first of its term, in a cluster that has a feature level.
+        begins_term: bool,
         /// The user on whose behalf the entry was proposed, if authentication was enabled.
         caller: Option<&'a Caller>,
         /// The decoded content of the entry.

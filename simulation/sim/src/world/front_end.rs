@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tenure_kv::zookeeper::{Processor, Request};
 use tenure_kv::{Kv, RenewalBatch, Renewals, Replica, ValueCache};
 use tenure_raft::Time;
-use tenure_replica::{FileId, Notice, RequestId};
+use tenure_replica::{AnyCommand, FileId, Notice, RequestId};
 use tenure_store::watch::{Changes, Watches};
 use tenure_store::{HasValues, ValueError};
 
@@ -60,8 +60,8 @@ pub(crate) struct FrontEnd {
     /// The clients that wait for a response about a lease, by request id.
     pub(super) leases: BTreeMap<RequestId, LeaseWaiter>,
     pub(super) renewals: Renewals<RequestId>,
-    /// The batches of lease renewals in flight, by the request id of their proposal.
-    pub(super) renewing: BTreeMap<RequestId, RenewalBatch<RequestId>>,
+    /// The batches of lease renewals in flight, by the request id of their proposal or extension.
+    pub(super) renewing: BTreeMap<RequestId, RenewalBatch>,
     /// The request id of the latest lease renewal. These ids count down from `u64::MAX`, so that
     /// they differ from the replica's request ids.
     last_renewal: u64,
@@ -96,10 +96,15 @@ impl FrontEnd {
         RequestId(self.last_renewal)
     }
 
-    /// Proposes the queued lease renewals as one batch, if a batch is due.
+    /// Proposes or extends the lease renewals that are due.
     pub(super) fn renew_leases(&mut self, now: Time, replica: &mut Replica) {
         if let Some(batch) = self.renewals.begin(now) {
             self.renewing.insert(replica.propose::<Kv>(now, &batch.proposal()), batch);
+        }
+        if let Some(batch) = self.renewals.begin_extension(now) {
+            let command = AnyCommand::new::<Kv>(batch.proposal());
+            let request = replica.extend_timers(now, &command, RenewalBatch::EXTENSION_TIMEOUT_US);
+            self.renewing.insert(request, batch);
         }
     }
 }

@@ -75,7 +75,6 @@ fn is_about_consensus(message: &PeerMessage) -> bool {
         PeerMessage::Raft(_)
             | PeerMessage::Forward(_)
             | PeerMessage::ForwardRefused(_)
-            | PeerMessage::ForwardApplied(_)
             | PeerMessage::ForwardProbe(_)
             | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)

@@ -72,7 +72,7 @@ impl KvWorkload {
             _ => None,
         };
         let has_quota = self.plan.cluster.replica.quota_bytes.is_some();
-        let awaits_levels = self.plan.keeps_old_library() && !self.reference.has_levels();
+        let awaits_levels = !self.reference.has_levels();
         if name.is_none() && !has_quota && !awaits_levels {
             return;
         }
@@ -212,7 +212,12 @@ impl Workload for KvWorkload {
         let quota_bytes = workload.plan.cluster.replica.quota_bytes;
         let state_bytes = quota_bytes.map(|_| workload.reference.store().size_bytes());
         let content = &content;
-        report(world, Activity::Committed { entry: id, time, caller, content, state_bytes });
+        let previous = world.history.committed.id_at(Index(id.index.0 - 1));
+        let begins_term = previous.term != id.term && workload.reference.has_levels();
+        report(
+            world,
+            Activity::Committed { entry: id, time, begins_term, caller, content, state_bytes },
+        );
     }
 
     fn on_notice(front_end: &mut FrontEnd, notice: Notice) {

@@ -12,6 +12,7 @@ fn no_order_of_events_within_small_bounds_breaks_a_property() {
         ("joint-change-small", 3),
         ("early-commit-small", 3),
         ("early-read-small", 2),
+        ("extension-small", 4),
     ] {
         let scenario = Scenario::named(name).expect("it exists");
         let explored =

@@ -29,8 +29,8 @@ pub type Holder = Cell<Option<Instant>>;
 pub struct Lease {
     /// The id that the server has chosen.
     pub id: i64,
-    /// The earliest time at which the lease may expire: one TTL after the last acknowledged grant
-    /// or keep-alive was sent.
+    /// The earliest time at which the lease may expire: the TTL in a response, after the grant or
+    /// the keep-alive was sent.
     pub promised_until: Instant,
 }
 
@@ -88,7 +88,11 @@ async fn keep_alive(
         let sent_at = Instant::now();
         let is_renewal = sent_at < renews_until && cluster.percent(60);
         let exists = if is_renewal {
-            renew(&client, lease.id).await
+            let promised = renew(&client, lease.id).await;
+            if let Some(ttl) = promised.filter(|it| !it.is_zero()) {
+                lease.promised_until = lease.promised_until.max(sent_at + ttl);
+            }
+            promised.map(|ttl| !ttl.is_zero())
         } else {
             client
                 .with_timeout(client.kv().range(get(&key)))
@@ -97,12 +101,7 @@ async fn keep_alive(
                 .map(|response| response.count > 0)
         };
         match exists {
-            Some(true) => {
-                cluster.report().pass(Rule::LeaseNotEarly);
-                if is_renewal {
-                    lease.promised_until = sent_at + TTL;
-                }
-            }
+            Some(true) => cluster.report().pass(Rule::LeaseNotEarly),
             Some(false) => {
                 let left = lease.promised_until - Instant::now();
                 cluster.report().require(left.is_zero(), Rule::LeaseNotEarly, || {
@@ -115,14 +114,16 @@ async fn keep_alive(
     Some(())
 }
 
-/// Sends one keep-alive. Returns whether the lease still exists, or `None` if the request fails.
-pub async fn renew(client: &Client, id: i64) -> Option<bool> {
+/// Sends one keep-alive. Returns the TTL in the response, which is zero if the lease has ended, or
+/// `None` if the request fails.
+pub async fn renew(client: &Client, id: i64) -> Option<Duration> {
     let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
     let mut responses = client
         .with_timeout(LeaseClient::new(client.grpc()).lease_keep_alive(requests))
         .await
         .ok()?;
-    Some(timeout(TIMEOUT, responses.message()).await.ok()?.ok()??.ttl > 0)
+    let ttl_s = timeout(TIMEOUT, responses.message()).await.ok()?.ok()??.ttl;
+    Some(Duration::from_secs(ttl_s.try_into().unwrap_or(0)))
 }
 
 async fn lock(cluster: &impl Environment, client: &Client, lease: &Lease, holder: &Holder) {

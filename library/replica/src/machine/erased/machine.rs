@@ -1,6 +1,7 @@
 //! A state machine whose type is erased.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
 use std::{fmt, io};
 
@@ -103,7 +104,13 @@ pub trait Machine: Any + Send {
     fn adopt_files(&mut self, saved: &AnyMachine);
     fn on_timer(&self, now: ClusterTime) -> Option<AnyCommand>;
     fn leader_command(&self, quota_bytes: Option<u64>) -> Option<AnyCommand>;
-    fn decode_urgent_output(&self, command: &dyn Command, output: &[u8]) -> Option<AnyOutput>;
+    fn promise(
+        &self,
+        command: &dyn Command,
+        now: ClusterTime,
+        feature_level: u8,
+        at_stake: &BTreeSet<i64>,
+    ) -> Option<Bytes>;
     fn replay(&self, command: &dyn Command, kept: &Bytes) -> Option<AnyOutput>;
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()>;
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
@@ -206,8 +213,14 @@ impl<M: StateMachine> Machine for Typed<M> {
         Some(AnyCommand::new::<M>(self.0.leader_command(quota_bytes)?))
     }
 
-    fn decode_urgent_output(&self, command: &dyn Command, output: &[u8]) -> Option<AnyOutput> {
-        Some(AnyOutput::new::<M>(self.0.decode_urgent_output(typed::<M>(command), output)?))
+    fn promise(
+        &self,
+        command: &dyn Command,
+        now: ClusterTime,
+        feature_level: u8,
+        at_stake: &BTreeSet<i64>,
+    ) -> Option<Bytes> {
+        self.0.promise(typed::<M>(command), now, feature_level, at_stake)
     }
 
     fn replay(&self, command: &dyn Command, kept: &Bytes) -> Option<AnyOutput> {

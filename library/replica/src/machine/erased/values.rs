@@ -17,7 +17,7 @@ pub trait Command {
     fn encode(&self, out: &mut Vec<u8>) -> io::Result<()>;
     fn level(&self) -> Option<u8>;
     fn is_valid(&self) -> bool;
-    fn is_urgent(&self) -> bool;
+    fn timers_at_stake(&self) -> Vec<i64>;
     fn needs_space(&self) -> bool;
     fn without_space(&self) -> Option<AnyCommand>;
 }
@@ -42,8 +42,8 @@ impl<M: StateMachine, C: Borrow<M::Command>> Command for TypedCommand<M, C> {
         M::is_valid(self.0.borrow())
     }
 
-    fn is_urgent(&self) -> bool {
-        M::is_urgent(self.0.borrow())
+    fn timers_at_stake(&self) -> Vec<i64> {
+        M::timers_at_stake(self.0.borrow())
     }
 
     fn needs_space(&self) -> bool {
@@ -87,7 +87,6 @@ impl fmt::Debug for AnyCommand {
 
 trait Output: Any + Send {
     fn encode(&self) -> Option<Bytes>;
-    fn encode_urgent(&self) -> Option<Bytes>;
     fn duplicate(&self) -> AnyOutput;
 }
 
@@ -98,10 +97,6 @@ impl<M: StateMachine> Output for TypedOutput<M> {
         let mut bytes = Vec::new();
         (M::SESSIONS.0?.encode)(&self.0, &mut bytes).ok()?;
         Some(bytes.into())
-    }
-
-    fn encode_urgent(&self) -> Option<Bytes> {
-        M::encode_urgent_output(&self.0)
     }
 
     fn duplicate(&self) -> AnyOutput {
@@ -133,11 +128,6 @@ impl AnyOutput {
     /// Encodes the output for a session. Returns `None` if that fails.
     pub(crate) fn encode(&self) -> Option<Bytes> {
         self.0.encode()
-    }
-
-    /// See [`StateMachine::encode_urgent_output`].
-    pub(crate) fn encode_urgent(&self) -> Option<Bytes> {
-        self.0.encode_urgent()
     }
 }
 

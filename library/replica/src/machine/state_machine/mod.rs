@@ -3,6 +3,7 @@
 
 mod database;
 
+use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
@@ -367,26 +368,25 @@ pub trait StateMachine: Send + Sized + 'static {
         false
     }
 
-    // ---- Unstable: urgent commands --------------------------------------------------------------
+    // ---- Unstable: extending timers -------------------------------------------------------------
 
-    /// Whether a command is small and must not be late, like the renewal of a lease. A follower
-    /// forwards such a command ahead of others, and responds with the leader's output. The response
-    /// then waits for the disks of a quorum, but not for the follower's own disk or backlog.
+    /// The ids of the timers that a command may create or end, such as leases.
     #[doc(hidden)]
-    fn is_urgent(command: &Self::Command) -> bool {
-        false
+    fn timers_at_stake(command: &Self::Command) -> Vec<i64> {
+        Vec::new()
     }
 
-    /// Encodes the output of an urgent command for the follower that has forwarded the command.
+    /// Returns what the leader can promise for a command of `Replica::extend_timers`, which it has
+    /// just appended at the time `now`. Entries that this state lacks may create or end the timers
+    /// `at_stake`. The promise must hold even if a new term begins without the command.
     #[doc(hidden)]
-    fn encode_urgent_output(output: &Self::Output) -> Option<Bytes> {
-        None
-    }
-
-    /// Decodes the leader's output for `command`, which this state does not contain yet. Returns
-    /// `None` if the bytes are invalid; the follower then waits until it has applied the command.
-    #[doc(hidden)]
-    fn decode_urgent_output(&self, command: &Self::Command, output: &[u8]) -> Option<Self::Output> {
+    fn promise(
+        &self,
+        command: &Self::Command,
+        now: ClusterTime,
+        feature_level: u8,
+        at_stake: &BTreeSet<i64>,
+    ) -> Option<Bytes> {
         None
     }
 

@@ -44,8 +44,6 @@ struct Write {
     stage: Stage,
     /// Whether the write was submitted to a leader that was replaced before it committed the write.
     lost_leader: bool,
-    /// Whether the state machine calls the command urgent.
-    is_urgent: bool,
 }
 
 /// One submission of a write to the leader of one term. Each submission has a new number.
@@ -54,11 +52,9 @@ pub(crate) struct Attempt {
     pub(crate) request: RequestId,
     pub(crate) number: u64,
     pub(crate) command: Bytes,
-    pub(crate) is_urgent: bool,
 }
 
-/// The times from which the latency of this member's writes follows. Urgent writes do not count,
-/// because they overtake the others.
+/// The times from which the latency of this member's writes follows.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct WriteTimes {
     /// The deadline of the oldest pending write.
@@ -160,15 +156,10 @@ impl PendingProposals {
     pub(crate) fn insert(&mut self, now: Time, deadline: Time, request: RequestId, command: Bytes) {
         self.bytes += command.len();
         let stage = Stage::Parked { not_before: now, refused_in: Term(0) };
-        let write = Write { command, deadline, stage, lost_leader: false, is_urgent: false };
+        let write = Write { command, deadline, stage, lost_leader: false };
         let replaced = self.writes.insert(request, write);
         assert!(replaced.is_none(), "no request id is used twice");
         self.parked += 1;
-    }
-
-    /// Marks a pending write as urgent.
-    pub(crate) fn mark_urgent(&mut self, request: RequestId) {
-        self.writes.get_mut(&request).expect("it waits").is_urgent = true;
     }
 
     /// Returns the encoded command of a pending write.
@@ -210,7 +201,7 @@ impl PendingProposals {
     }
 
     pub(crate) fn times(&self) -> WriteTimes {
-        let oldest = self.writes.values().find(|write| !write.is_urgent);
+        let oldest = self.writes.values().next();
         WriteTimes { oldest_deadline: oldest.map(|write| write.deadline), finished: self.finished }
     }
 
@@ -295,7 +286,7 @@ impl PendingProposals {
         write.stage = Stage::Proposed { term, attempt: number, is_repeated: false };
         self.offered_bytes += write.command.len();
         self.attempts.insert(number, request);
-        Attempt { request, number, command: write.command.clone(), is_urgent: write.is_urgent }
+        Attempt { request, number, command: write.command.clone() }
     }
 
     /// The time at which the leader must next be asked whether forwarded writes were lost:
@@ -339,12 +330,7 @@ impl PendingProposals {
                 && self.resent.insert(number)
             {
                 *is_repeated = true;
-                repeated.push(Attempt {
-                    request,
-                    number,
-                    command: write.command.clone(),
-                    is_urgent: write.is_urgent,
-                });
+                repeated.push(Attempt { request, number, command: write.command.clone() });
             }
         }
         repeated
@@ -428,7 +414,7 @@ impl PendingProposals {
         if proposal.attempt == self.oldest_attempt() {
             (self.silent_since, self.retries) = (now, 0);
         }
-        if let Some(write) = self.writes.get(&request).filter(|write| !write.is_urgent) {
+        if let Some(write) = self.writes.get(&request) {
             self.finished = Some((write.deadline, now));
         }
         self.remove(request);

@@ -1,82 +1,66 @@
-//! Extends timers during a disk stall, when no entry can be committed.
+//! Extends timers while no entry is committed, or while this member lags.
 //!
 //! A member sends a command that extends some timers to all voters. A leader appends the command,
-//! and every voter responds without waiting for its disk. The member waits for responses from a
-//! quorum. That quorum must include the winner of the latest term in which any responder has voted
-//! or has entries, and must be a quorum of the winner's own configuration, as for a read (thesis
-//! §6.4).
-//!
-//! No later leader existed when the member sent its request, since the first such leader would have
-//! needed a vote from that quorum. So one of two things is certain: the command that the winner has
-//! appended will be committed, or a new leader is elected after the request.
+//! and adds what its state machine can promise. Every voter responds without waiting for its disk.
+//! [`extension_quorum`](crate::extension_quorum) decides which responses suffice.
 
 use std::collections::BTreeMap;
 
-use tenure_raft::quorum::quorum_value;
-use tenure_raft::{Configuration, Envelope, Message, NodeId, Quorum, RoleKind, Term, Time};
+use bytes::Bytes;
+use tenure_raft::{ClusterTime, NodeId, RoleKind, Term, Time};
 
+use super::at_stake::TimersAtStake;
 use crate::FeatureLevel;
+use crate::extension_quorum::{Testimony, Votes, confirmed_winner, may_promise};
 use crate::machine::Command;
 use crate::message::{ExtendTimers, ExtendTimersReply, PeerMessage};
 use crate::proposal::command::{self, Body, Conditions};
-use crate::record::encode_configuration;
 use crate::replica::shared::Shared;
 use crate::request::{Failure, Reply, RequestId};
+use crate::state::Slot;
 
-/// The state for `Replica::extend_timers`: the latest terms in which this member has voted and led,
-/// which it reports in its responses, and its own pending request.
+/// The state for `Replica::extend_timers`, as a voter and as the member that asks.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Extensions {
-    /// An upper bound on the terms in which this member has granted a vote or won an election. The
-    /// current term cannot be used instead, because a campaign raises it even if the disk never
-    /// stores it.
-    voted_term: Term,
-    /// The last term that this member has led since its start, or 0.
-    led_term: Term,
-    pending: Option<Pending>,
+    pub(super) votes: Votes,
+    at_stake: TimersAtStake,
+    requests: BTreeMap<RequestId, Extension>,
 }
 
-#[derive(Clone, Debug)]
-struct Pending {
-    request: RequestId,
+/// A request of this member, until it has failed or its promise is taken.
+#[derive(Clone, Default, Debug)]
+struct Extension {
     deadline: Time,
-    replies: BTreeMap<NodeId, ExtendTimersReply>,
+    responses: BTreeMap<NodeId, Testimony>,
+    promises: BTreeMap<NodeId, Bytes>,
+    /// The time of the latest entry that any responder has applied.
+    applied_time: ClusterTime,
+    /// The leader whose term the responses have confirmed.
+    winner: Option<NodeId>,
 }
 
 impl Extensions {
     /// Creates the state for a member that starts in `term`, and so may have voted in that term.
     pub(super) fn new(term: Term) -> Extensions {
-        Extensions { voted_term: term, ..Extensions::default() }
-    }
-
-    pub(super) fn on_send(&mut self, envelope: &Envelope) {
-        if matches!(envelope.message, Message::RequestVoteReply { granted: true }) {
-            self.voted_term = self.voted_term.max(envelope.term);
-        }
-    }
-
-    pub(super) fn assume_vote(&mut self, term: Term) {
-        self.voted_term = self.voted_term.max(term);
-    }
-
-    pub(super) fn on_elected(&mut self, term: Term) {
-        (self.voted_term, self.led_term) = (self.voted_term.max(term), term);
+        let mut extensions = Extensions::default();
+        extensions.votes.assume_vote(term);
+        extensions
     }
 
     pub(super) fn next_deadline(&self) -> Time {
-        self.pending.as_ref().map_or(Time::NEVER, |pending| pending.deadline)
+        self.requests.values().map(|it| it.deadline).min().unwrap_or(Time::NEVER)
     }
 
-    /// Sends a command that postpones timers of the state machine to all voters. An earlier request
-    /// that is still pending fails.
+    /// Sends a command that postpones timers of the state machine to all voters.
     pub(super) fn extend_timers(
         &mut self,
         shared: &mut Shared,
+        slot: &Slot,
         allowed_level: FeatureLevel,
         request: RequestId,
         command: &dyn Command,
+        deadline: Time,
     ) {
-        self.fail_extension(shared);
         let Some(command) = command::encode(
             shared.machine_type,
             shared.own_proposal(),
@@ -86,15 +70,14 @@ impl Extensions {
             shared.reply(request, Reply::Read(Err(Failure::Undecodable)));
             return;
         };
-        let deadline = shared.now.after(shared.options.raft.election_timeout_us / 2);
-        self.pending = Some(Pending { request, deadline, replies: BTreeMap::new() });
+        self.requests.insert(request, Extension { deadline, ..Extension::default() });
         let own_id = shared.node.id();
         let message =
             ExtendTimers { incarnation: shared.identity.incarnation, number: request, command };
         for to in shared.other_voters() {
             shared.send(to, PeerMessage::ExtendTimers(message.clone()));
         }
-        if let Some(reply) = self.take_extension(shared, allowed_level, message) {
+        if let Some(reply) = self.take_extension(shared, slot, allowed_level, message) {
             self.on_extension_reply(shared, own_id, reply);
         }
     }
@@ -102,11 +85,12 @@ impl Extensions {
     pub(super) fn on_extend_timers(
         &mut self,
         shared: &mut Shared,
+        slot: &Slot,
         allowed_level: FeatureLevel,
         from: NodeId,
         message: ExtendTimers,
     ) {
-        if let Some(reply) = self.take_extension(shared, allowed_level, message) {
+        if let Some(reply) = self.take_extension(shared, slot, allowed_level, message) {
             shared.send(from, PeerMessage::ExtendTimersReply(reply));
         }
     }
@@ -116,26 +100,23 @@ impl Extensions {
     fn take_extension(
         &mut self,
         shared: &mut Shared,
+        slot: &Slot,
         allowed_level: FeatureLevel,
         message: ExtendTimers,
     ) -> Option<ExtendTimersReply> {
-        let ExtendTimers { incarnation, number, command } = message;
+        let ExtendTimers { incarnation, number, command: bytes } = message;
+        let mut promise = None;
         if shared.node.role() == RoleKind::Leader {
-            let decoded = command::decode(shared.machine_type, &command, allowed_level);
-            let is_valid = match decoded {
-                Ok((id, Body::Machine(it))) => id.attempt == 0 && it.erased().is_valid(),
-                Ok((_, Body::Cluster(_))) | Err(_) => false,
-            };
-            is_valid.then(|| shared.propose(command).ok())??;
+            let decoded = command::decode(shared.machine_type, &bytes, allowed_level);
+            let Ok((id, Body::Machine(command))) = decoded else { return None };
+            let is_valid = id.attempt == 0 && command.erased().is_valid();
+            is_valid.then(|| shared.propose(bytes).ok())??;
             // The `BecameLeader` event may not have been polled yet.
-            self.on_elected(shared.node.current_term());
+            self.votes.on_elected(shared.node.current_term());
+            promise = self.promise(shared, slot, allowed_level, command.erased());
         }
-        let Extensions { voted_term, led_term, .. } = *self;
-        // The leader that wrote the last entry may have been elected under an earlier
-        // configuration, without a vote from the current quorum.
-        let voted_term = voted_term.max(shared.node.log().last().term);
+        let Testimony { voted_term, led_term, voters_hash } = self.votes.testify(&shared.node);
         let applied_time = shared.node.log().applied_time();
-        let voters_hash = voters_hash(shared.node.configuration());
         Some(ExtendTimersReply {
             incarnation,
             number,
@@ -143,7 +124,22 @@ impl Extensions {
             led_term,
             applied_time,
             voters_hash,
+            promise,
         })
+    }
+
+    fn promise(
+        &mut self,
+        shared: &Shared,
+        slot: &Slot,
+        allowed_level: FeatureLevel,
+        command: &dyn Command,
+    ) -> Option<Bytes> {
+        // Without a digest of the log, the machine would not be told when the next term begins.
+        slot.cluster().last_term()?;
+        let machine = slot.machine().filter(|_| may_promise(&shared.node))?;
+        let at_stake = self.at_stake.find(shared, allowed_level)?;
+        machine.promise(command, shared.cluster_time(), slot.cluster().machine_level(), &at_stake)
     }
 
     pub(super) fn on_extension_reply(
@@ -152,60 +148,42 @@ impl Extensions {
         from: NodeId,
         reply: ExtendTimersReply,
     ) {
-        let is_awaited = |pending: &&mut Pending| {
-            (shared.identity.incarnation, pending.request) == (reply.incarnation, reply.number)
-        };
-        let Some(Pending { request, replies, .. }) = self.pending.as_mut().filter(is_awaited)
+        let ExtendTimersReply { number, voted_term, led_term, voters_hash, .. } = reply;
+        let is_own = reply.incarnation == shared.identity.incarnation;
+        let Some(it) = self.requests.get_mut(&number).filter(|it| is_own && it.winner.is_none())
         else {
             return;
         };
-        replies.insert(from, reply);
-        let has_quorum = quorum_value(shared.node.configuration(), Quorum::Commit, |id| {
-            replies.contains_key(&id)
-        });
-        let latest_term = replies.values().map(|it| it.voted_term).max();
-        let own_voters = voters_hash(shared.node.configuration());
-        let has_winner = replies
-            .values()
-            .any(|it| Some(it.led_term) == latest_term && it.voters_hash == own_voters);
-        // If only this member's disk stalls, the request fails, so that its clients move to another
-        // member.
-        let tolerated_us = shared
-            .node
-            .log()
-            .applied_time()
-            .0
-            .saturating_add(shared.options.raft.disk_stall_timeout_us);
-        let is_behind = replies.values().any(|it| it.applied_time.0 > tolerated_us);
-        if has_quorum && has_winner && !is_behind {
-            let request = *request;
-            self.pending = None;
-            shared.reply(request, Reply::Read(Ok(())));
+        // A duplicate of the request may have arrived in another term than the original.
+        if it.responses.contains_key(&from) {
+            return;
+        }
+        it.responses.insert(from, Testimony { voted_term, led_term, voters_hash });
+        it.promises.extend(reply.promise.map(|promise| (from, promise)));
+        it.applied_time = it.applied_time.max(reply.applied_time);
+        // Without a promise, the caller relies on this member's own state. If only this member's
+        // disk stalls, the request then fails, so that its clients move to another member.
+        let tolerated_us = shared.options.raft.disk_stall_timeout_us;
+        let is_behind = it.applied_time > shared.node.log().applied_time().after(tolerated_us);
+        it.winner = confirmed_winner(shared.node.configuration(), &it.responses)
+            .filter(|winner| !is_behind || it.promises.contains_key(winner));
+        if it.winner.is_some() {
+            shared.reply(number, Reply::Read(Ok(())));
         }
     }
 
-    /// Fails the pending request if it has timed out.
+    pub(super) fn take_promise(&mut self, request: RequestId) -> Option<Bytes> {
+        let mut extension = self.requests.remove(&request)?;
+        extension.promises.remove(&extension.winner?)
+    }
+
+    /// Fails the requests that have timed out.
     pub(super) fn expire(&mut self, shared: &mut Shared) {
-        if self.next_deadline() <= shared.now {
-            self.fail_extension(shared);
+        let now = shared.now;
+        for (request, extension) in self.requests.extract_if(.., |_, it| it.deadline <= now) {
+            if extension.winner.is_none() {
+                shared.reply(request, Reply::Read(Err(Failure::TimedOut)));
+            }
         }
     }
-
-    fn fail_extension(&mut self, shared: &mut Shared) {
-        if let Some(Pending { request, .. }) = self.pending.take() {
-            shared.reply(request, Reply::Read(Err(Failure::TimedOut)));
-        }
-    }
-}
-
-/// Returns a checksum of a configuration's voters, which is equal for configurations with the same
-/// quorums.
-fn voters_hash(configuration: &Configuration) -> u32 {
-    let voters = configuration.voters.clone();
-    let old_voters = configuration.old_voters.clone();
-    crc32c::crc32c(&encode_configuration(&Configuration {
-        voters,
-        old_voters,
-        ..Configuration::default()
-    }))
 }

@@ -3,18 +3,14 @@
 //! [`forward_dedup`](crate::proposal::forward_dedup) ensures that a forwarded write is executed at
 //! most once.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use tenure_raft::{NodeId, ProposeError, RoleKind, Term};
 
 use crate::FeatureLevel;
-use crate::apply::Outcome;
 use crate::disk_space::DiskSpace;
 use crate::membership::cluster_state::ClusterCommand;
 use crate::message::{
-    Forward, ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
-    PeerMessage,
+    Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
 };
 use crate::proposal::command::{self, Body, ProposalId};
 use crate::proposal::forward_dedup::{ForwardDedup, ForwardStatus};
@@ -24,9 +20,6 @@ use crate::replica::shared::Shared;
 #[derive(Clone, Default, Debug)]
 pub(super) struct ForwardedWrites {
     dedup: ForwardDedup,
-    /// The urgent writes that were appended in `urgent_term` and are not applied yet.
-    urgent: BTreeSet<ProposalId>,
-    urgent_term: Term,
 }
 
 impl ForwardedWrites {
@@ -38,24 +31,6 @@ impl ForwardedWrites {
         self.dedup.is_missing(term, from, attempt)
     }
 
-    /// Whether the member that has forwarded `proposal` waits for this member's output.
-    pub(super) fn awaits(&self, proposal: ProposalId) -> bool {
-        self.urgent.contains(&proposal)
-    }
-
-    /// Sends the output of an applied entry back, if that was an urgent forwarded write.
-    pub(super) fn on_applied(&mut self, shared: &mut Shared, outcome: &Outcome) {
-        if let Some(proposal) = outcome.proposal
-            && self.urgent.remove(&proposal)
-            && let Some(Ok(output)) = &outcome.output
-            && let Some(output) = output.encode_urgent()
-        {
-            let ProposalId { member, incarnation, attempt } = proposal;
-            let applied = ForwardApplied { incarnation, attempt, index: outcome.id.index, output };
-            shared.send(member, PeerMessage::ForwardApplied(applied));
-        }
-    }
-
     /// Handles writes that a peer has forwarded to this member as the leader of a term.
     pub(super) fn on_forward(
         &mut self,
@@ -65,7 +40,7 @@ impl ForwardedWrites {
         from: NodeId,
         forward: Forward,
     ) {
-        let Forward { term, incarnation, oldest_attempt, commands, is_urgent } = forward;
+        let Forward { term, incarnation, oldest_attempt, commands } = forward;
         let leads = shared.node.role() == RoleKind::Leader && shared.node.current_term() == term;
         if leads {
             self.dedup.lead(term);
@@ -79,16 +54,10 @@ impl ForwardedWrites {
             if (proposal.member, proposal.incarnation) != (from, incarnation) {
                 continue;
             }
-            let last_index = shared.node.log().last_index();
             if let Some(why) =
                 self.take_forwarded(shared, space, allowed_level, proposal, command, leads)
             {
                 refused.push((proposal.attempt, why));
-            } else if is_urgent && shared.node.log().last_index() > last_index {
-                if std::mem::replace(&mut self.urgent_term, term) != term {
-                    self.urgent.clear();
-                }
-                self.urgent.insert(proposal);
             }
         }
         refuse_forwards(shared, from, term, incarnation, &refused);

@@ -5,14 +5,16 @@
 //! - Linearizable reads are handled here: all waiting reads share one read index, and are served
 //!   once that index is applied (thesis §6.4).
 //! - [`timers`] has the commands that the state machine itself asks for, and [`extension`] the
-//!   requests that extend its timers during a disk stall.
+//!   requests that extend its timers while nothing is committed.
 
+mod at_stake;
 mod extension;
 mod forwarded;
 mod grace;
 mod timers;
 mod writes;
 
+use bytes::Bytes;
 use tenure_raft::{Envelope, Index, NodeId, ReadId, Term, Time};
 
 use self::extension::Extensions;
@@ -23,11 +25,10 @@ use super::proposal_rules::ProposalRules;
 use super::shared::Shared;
 use crate::apply::Outcome;
 use crate::disk_space::DiskSpace;
-use crate::machine::{AnyMachine, Command};
+use crate::machine::Command;
 use crate::membership::cluster_state::ClusterState;
 use crate::message::{
-    ExtendTimers, ExtendTimersReply, Forward, ForwardApplied, ForwardMissing, ForwardProbe,
-    ForwardRefused,
+    ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe, ForwardRefused,
 };
 use crate::pending_reads::PendingReads;
 use crate::proposal::command::ProposalId;
@@ -177,22 +178,11 @@ impl Requests {
 
     /// Whether a client waits for this member's output of the given proposal.
     pub(super) fn awaits(&self, proposal: ProposalId) -> bool {
-        self.writes.awaits(proposal) || self.forwarded.awaits(proposal)
+        self.writes.awaits(proposal)
     }
 
     pub(super) fn on_applied(&mut self, shared: &mut Shared, outcome: Outcome) {
-        self.forwarded.on_applied(shared, &outcome);
         self.writes.on_applied(shared, outcome);
-    }
-
-    pub(super) fn on_forward_applied(
-        &mut self,
-        shared: &mut Shared,
-        machine: &AnyMachine,
-        level: FeatureLevel,
-        applied: &ForwardApplied,
-    ) {
-        self.writes.on_forward_applied(shared, machine, level, applied);
     }
 
     /// Records that a snapshot, whose last entry has `term`, has replaced the state.
@@ -311,22 +301,29 @@ impl Requests {
     pub(super) fn extend_timers(
         &mut self,
         shared: &mut Shared,
+        slot: &Slot,
         allowed_level: FeatureLevel,
         command: &dyn Command,
+        deadline: Time,
     ) -> RequestId {
         let request = self.next_request();
-        self.extensions.extend_timers(shared, allowed_level, request, command);
+        self.extensions.extend_timers(shared, slot, allowed_level, request, command, deadline);
         request
+    }
+
+    pub(super) fn take_promise(&mut self, request: RequestId) -> Option<Bytes> {
+        self.extensions.take_promise(request)
     }
 
     pub(super) fn on_extend_timers(
         &mut self,
         shared: &mut Shared,
+        slot: &Slot,
         allowed_level: FeatureLevel,
         from: NodeId,
         message: ExtendTimers,
     ) {
-        self.extensions.on_extend_timers(shared, allowed_level, from, message);
+        self.extensions.on_extend_timers(shared, slot, allowed_level, from, message);
     }
 
     pub(super) fn on_extension_reply(
@@ -340,7 +337,7 @@ impl Requests {
 
     /// Records that a former process of this member may have voted in `term`.
     pub(super) fn assume_vote(&mut self, term: Term) {
-        self.extensions.assume_vote(term);
+        self.extensions.votes.assume_vote(term);
     }
 
     pub(super) fn expire_extension(&mut self, shared: &mut Shared) {
@@ -350,10 +347,10 @@ impl Requests {
     /// Records the term if an outgoing Raft message grants a vote, because this member reports the
     /// last term in which it voted in each `ExtendTimersReply`.
     pub(super) fn on_raft_send(&mut self, envelope: &Envelope) {
-        self.extensions.on_send(envelope);
+        self.extensions.votes.on_send(envelope);
     }
 
     pub(super) fn on_elected(&mut self, term: Term) {
-        self.extensions.on_elected(term);
+        self.extensions.votes.on_elected(term);
     }
 }

@@ -10,19 +10,17 @@ use tenure_raft::{Node, NodeId, ProposeError, Term, Time};
 
 use crate::apply::Outcome;
 use crate::job::Job;
-use crate::machine::AnyMachine;
 use crate::membership::cluster_state::ClusterState;
 use crate::message::{
-    Forward, ForwardApplied, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
-    PeerMessage,
+    Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
 };
-use crate::proposal::command::{self, Body, ProposalId};
+use crate::proposal::command::{self, ProposalId};
 use crate::proposal::encoded::EncodedWrite;
 use crate::proposal::pending::{Attempt, PendingProposals, WriteTimes};
 use crate::replica::proposal_rules::ProposalRules;
 use crate::replica::shared::Shared;
 use crate::request::{Failure, Reply, RequestId};
-use crate::{FeatureLevel, Identity, Options};
+use crate::{Identity, Options};
 
 /// The total size of pending writes at which further writes are rejected, in bytes. The leader has
 /// its own, lower limit on uncommitted entries.
@@ -107,7 +105,7 @@ impl Writes {
         {
             return Err(Failure::TooManyRequests);
         }
-        let EncodedWrite { payload, level, is_urgent, .. } = write;
+        let EncodedWrite { payload, level, .. } = write;
         let fits_any_level =
             !rules.has_schema && !shared.machine_type.has_wall_clock && level.0 == 1;
         let command = payload.map_err(|reason| {
@@ -128,9 +126,6 @@ impl Writes {
         };
         let deadline = shared.now.after(shared.options.request_timeout_us);
         self.pending.insert(shared.now, deadline, request, command);
-        if is_urgent {
-            self.pending.mark_urgent(request);
-        }
         Ok(())
     }
 
@@ -244,12 +239,9 @@ impl Writes {
     fn forward(&self, shared: &mut Shared, leader_id: NodeId, term: Term, attempts: Vec<Attempt>) {
         let oldest_attempt = self.pending.oldest_attempt();
         let incarnation = shared.identity.incarnation;
-        let (urgent, others) = attempts.into_iter().partition(|attempt| attempt.is_urgent);
-        for (attempts, is_urgent) in [(urgent, true), (others, false)] {
-            for commands in batches(attempts, shared.options.max_forward_bytes) {
-                let forward = Forward { term, incarnation, oldest_attempt, commands, is_urgent };
-                shared.send(leader_id, PeerMessage::Forward(forward));
-            }
+        for commands in batches(attempts, shared.options.max_forward_bytes) {
+            let forward = Forward { term, incarnation, oldest_attempt, commands };
+            shared.send(leader_id, PeerMessage::Forward(forward));
         }
     }
 
@@ -322,29 +314,6 @@ impl Writes {
         // If the request has timed out, its client already has a response.
         if let (Some(request), Some(output)) = (request, output) {
             shared.push(Job::Reply { request, reply: Reply::Write(output), index: id.index });
-        }
-    }
-
-    /// Responds to an urgent write with the leader's output, unless it is finished already.
-    pub(super) fn on_forward_applied(
-        &mut self,
-        shared: &mut Shared,
-        machine: &AnyMachine,
-        level: FeatureLevel,
-        applied: &ForwardApplied,
-    ) {
-        let is_own = applied.incarnation == shared.identity.incarnation;
-        let Some(request) = self.pending.request_of(applied.attempt).filter(|_| is_own) else {
-            return;
-        };
-        let decoded =
-            self.pending.command(request).map(|it| command::decode(shared.machine_type, it, level));
-        if let Some(Ok((_, Body::Machine(command)))) = decoded
-            && let Some(output) = machine.decode_urgent_output(command.erased(), &applied.output)
-        {
-            self.pending.remove(request);
-            let reply = Reply::Write(Ok(output));
-            shared.push(Job::Reply { request, reply, index: applied.index });
         }
     }
 

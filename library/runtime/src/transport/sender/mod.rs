@@ -276,7 +276,6 @@ fn needs_report(message: &PeerMessage) -> bool {
         PeerMessage::Forward(_) => true,
         PeerMessage::Raft(envelope) => matches!(envelope.message, Message::AppendEntries { .. }),
         PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardApplied(_)
         | PeerMessage::ForwardProbe(_)
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)

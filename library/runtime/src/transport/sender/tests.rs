@@ -101,7 +101,6 @@ fn numbered(number: u64, bytes: usize) -> PeerMessage {
         incarnation: 1,
         oldest_attempt: number,
         commands: vec![vec![0; bytes].into()],
-        is_urgent: false,
     })
 }
 

@@ -167,13 +167,7 @@ fn consensus<W: Workload>(
 
 fn forward<W: Workload>(from: NodeId, term: Term) -> PeerMessage {
     let commands = vec![command::<W>(from, 1), command::<W>(from, 2)];
-    PeerMessage::Forward(Forward {
-        term,
-        incarnation: 1,
-        oldest_attempt: 1,
-        commands,
-        is_urgent: false,
-    })
+    PeerMessage::Forward(Forward { term, incarnation: 1, oldest_attempt: 1, commands })
 }
 
 /// Builds a forged command, encoded as in the log.

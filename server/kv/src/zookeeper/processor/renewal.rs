@@ -1,4 +1,4 @@
-//! Renews sessions while the disks stall, so that pings and reads still get a response
+//! Renews sessions while nothing is committed, so that pings and reads still get a response
 //! (`docs/internals/design/zookeeper.md`).
 
 use tenure_raft::Time;
@@ -15,6 +15,11 @@ const MAX_SESSIONS: usize = 8 << 10;
 pub struct Renewal {
     since: Time,
     connections: Vec<u64>,
+}
+
+impl Renewal {
+    /// The timeout for `extend_timers`, in microseconds, after which the caller tries again.
+    pub const TIMEOUT_US: u64 = 400_000;
 }
 
 impl<T> Connection<T> {

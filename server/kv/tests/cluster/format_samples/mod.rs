@@ -104,6 +104,7 @@ fn the_bytes_of_a_checkpoint_change_only_with_its_version() {
 fn the_bytes_of_a_state_at_level_3_change_only_with_the_version() {
     let mut store = Store::new();
     apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: tables::LEASE, ttl_s: 60 }));
+    store.begin_lease_grace();
     let put = || Command::put(keys::put("key", 0));
     znodes::hand_over(&mut store);
     for serial in [50, 52, 54] {

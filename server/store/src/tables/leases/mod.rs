@@ -2,9 +2,9 @@
 //!
 //! All times are cluster time, as recorded in the entries of the log: a lease is granted, renewed
 //! and ended by entries, each at the time at which its leader created it. So all members agree. A
-//! change of leader does not shorten a lease, and prolongs it at most by the time without a leader.
-//! No lease ends too early: an entry that expires leases affects only the leases whose deadline has
-//! passed at the entry's own time, whichever leader proposed it.
+//! change of leader does not shorten a lease, and prolongs it at most by the time without a leader
+//! and one [`grace`] period. No lease ends too early: an entry that expires leases affects only the
+//! leases whose deadline has passed at the entry's own time, whichever leader proposed it.
 //!
 //! The table of the keys (`keys/state.rs`) tracks which keys are attached to each lease, since that
 //! is derived from the keys' records.
@@ -12,11 +12,15 @@
 //! ```text
 //! command = kind:u8 body    1 grant: id ttl_s     2 revoke: id
 //!                           3 renew: count id…    4 expire: count id…
-//! item    = id ttl_s end_us owner
+//! item    = 0 end_us | id ttl_s end_us owner      first the ends of the grace periods
 //! ```
+
+mod grace;
 
 use imbl::{OrdMap, OrdSet};
 
+use self::grace::GracePeriods;
+pub use self::grace::{GRACE_LEVEL, GRACE_US};
 use crate::Cursor;
 use crate::checkpoint::error::{CheckpointError, require};
 use crate::checkpoint::part::{Header, Progress};
@@ -39,8 +43,9 @@ pub struct Lease {
     pub id: i64,
     /// The lease's TTL, in seconds: the time from a renewal to the expiry.
     pub ttl_s: i64,
-    /// The time at which the lease expires unless it is renewed, in microseconds of cluster time
-    /// (the clock of the log entries' timestamps).
+    /// The time at which the lease's TTL ends, in microseconds of cluster time (the clock of the
+    /// log entries' timestamps). After an election it may
+    /// [expire later](crate::Snapshot::lease_expiry_us).
     pub end_us: u64,
     /// A hash of the name of the user who granted the lease; 0 if the request named no user. Two
     /// values are reserved, for leases that come from a backup or from etcd and for leases that can
@@ -150,6 +155,7 @@ pub(crate) struct Leases {
     by_end: OrdSet<(u64, i64)>,
     /// The sum of the leases' hashes.
     hash: u64,
+    grace: GracePeriods,
 }
 
 /// Methods that read the table.
@@ -169,6 +175,25 @@ impl Leases {
 
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()
+    }
+
+    /// Returns the time at which `lease` expires unless it is renewed.
+    pub(crate) fn expiry_us(&self, lease: &Lease) -> u64 {
+        self.grace.expiry_us(lease.end_us)
+    }
+
+    /// Whether the table has items that only feature level 3 knows.
+    pub(crate) fn has_grace_periods(&self) -> bool {
+        !self.grace.ends_us().is_empty()
+    }
+
+    /// See [`Store::lease_promise_s`](crate::Store::lease_promise_s).
+    pub(crate) fn promise_s(&self, id: i64, now_us: u64) -> Option<i64> {
+        let Some(lease) = self.get(id).filter(|it| !it.is_fenced()) else { return Some(0) };
+        let grace_us = if self.grace.covers(lease.end_us) { 0 } else { GRACE_US };
+        let lasts_s = self.expiry_us(lease).saturating_sub(now_us).max(grace_us) / MICROS;
+        // If the leader stays, its renewal gives the lease only its TTL.
+        Some(lease.ttl_s.min(lasts_s as i64)).filter(|&ttl_s| ttl_s > 0)
     }
 }
 
@@ -206,8 +231,19 @@ impl Leases {
     /// Gives all leases their full TTL from `now_us` on, even the fenced leases, which clients
     /// cannot renew.
     pub(crate) fn restart(&mut self, now_us: u64) {
+        // The cluster time may have begun again.
+        self.grace = GracePeriods::default();
         for &lease in self.by_id.clone().values() {
             self.set(Lease { end_us: end_of(lease.ttl_s, now_us), ..lease });
+        }
+    }
+
+    /// Gives the leases their grace period, at the first entry of a term.
+    pub(crate) fn begin_term(&mut self, now_us: u64) {
+        if self.by_id.is_empty() {
+            self.grace = GracePeriods::default();
+        } else {
+            self.grace.begin(now_us);
         }
     }
 
@@ -219,7 +255,7 @@ impl Leases {
 
     /// Whether the lease exists and has expired at `now_us`.
     pub(crate) fn is_over(&self, id: i64, now_us: u64) -> bool {
-        self.by_id.get(&id).is_some_and(|lease| lease.end_us <= now_us)
+        self.by_id.get(&id).is_some_and(|lease| self.expiry_us(lease) <= now_us)
     }
 
     /// Removes a lease; returns whether it existed. The caller deletes its keys.
@@ -320,20 +356,35 @@ fn take_id(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
     reader.signed()
 }
 
-fn take_lease(reader: &mut Reader<'_>) -> Result<Lease, DecodeError> {
+/// An item of a checkpoint.
+enum Item {
+    GraceEnd(u64),
+    Lease(Lease),
+}
+
+fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
     let id = reader.signed()?;
+    if id == 0 {
+        return Ok(Item::GraceEnd(reader.varint()?));
+    }
     let ttl_s = reader.signed()?;
-    Ok(Lease { id, ttl_s, end_us: reader.varint()?, owner: reader.varint()? })
+    Ok(Item::Lease(Lease { id, ttl_s, end_us: reader.varint()?, owner: reader.varint()? }))
 }
 
 /// An encoder of the leases for a checkpoint, in the order of their ids.
 struct LeaseItems {
+    grace_ends_us: std::vec::IntoIter<u64>,
     leases: OrdMap<i64, Lease>,
     last: Option<i64>,
 }
 
 impl Items for LeaseItems {
     fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
+        if let Some(end_us) = self.grace_ends_us.next() {
+            put_signed(0, out);
+            put_varint(end_us, out);
+            return true;
+        }
         let next = match self.last {
             None => self.leases.values().next(),
             Some(last) => last
@@ -355,7 +406,8 @@ const LEASE_ITEM_BYTES: u64 = 42;
 
 impl Table for Leases {
     fn hash(&self) -> u64 {
-        Hasher::new(LEASES_DOMAIN).word(self.hash).finish()
+        let hasher = Hasher::new(LEASES_DOMAIN).word(self.hash);
+        self.grace.ends_us().iter().fold(hasher, |hasher, &end_us| hasher.word(end_us)).finish()
     }
 
     fn size_bytes(&self) -> u64 {
@@ -369,15 +421,16 @@ impl Table for Leases {
     }
 
     fn checkpoint_bytes(&self) -> u64 {
-        self.len() as u64 * LEASE_ITEM_BYTES
+        (self.len() + self.grace.ends_us().len()) as u64 * LEASE_ITEM_BYTES
     }
 
     fn items(&self, _since: Cursor) -> Box<dyn Items> {
-        Box::new(LeaseItems { leases: self.by_id.clone(), last: None })
+        let grace_ends_us = Vec::from(self.grace.ends_us()).into_iter();
+        Box::new(LeaseItems { grace_ends_us, leases: self.by_id.clone(), last: None })
     }
 
     fn item_count(&self) -> Option<u64> {
-        Some(self.len() as u64)
+        Some((self.len() + self.grace.ends_us().len()) as u64)
     }
 
     /// Clears the table, since every part of a checkpoint, even an incremental one, contains all
@@ -391,13 +444,16 @@ impl Table for Leases {
         item: &mut Reader<'_>,
         progress: &mut Progress,
     ) -> Result<(), CheckpointError> {
-        let lease = take_lease(item)?;
-        if progress.is_known {
-            return Ok(());
-        }
+        let lease = match take_item(item)? {
+            _ if progress.is_known => return Ok(()),
+            Item::GraceEnd(end_us) => {
+                return require(self.grace.push(end_us), "grace periods are out of order");
+            }
+            Item::Lease(lease) => lease,
+        };
         let last = self.by_id.values().next_back();
         require(last.is_none_or(|last| last.id < lease.id), "leases are out of order")?;
-        require(lease.id != 0 && lease.ttl_s <= MAX_TTL_S, "invalid lease")?;
+        require(lease.ttl_s <= MAX_TTL_S, "invalid lease")?;
         self.set(lease);
         Ok(())
     }
@@ -407,8 +463,11 @@ impl Table for Leases {
         item: &mut Reader<'_>,
         _progress: &mut Progress,
     ) -> Result<(), CheckpointError> {
-        let lease = take_lease(item)?;
-        require(self.get(lease.id) == Some(&lease), "a lease does not match the state")
+        let matches = match take_item(item)? {
+            Item::GraceEnd(end_us) => self.grace.ends_us().contains(&end_us),
+            Item::Lease(lease) => self.get(lease.id) == Some(&lease),
+        };
+        require(matches, "a lease does not match the state")
     }
 
     fn check_invariants(&self) {

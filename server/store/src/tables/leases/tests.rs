@@ -151,6 +151,11 @@ fn checkpoint_restores_leases_and_their_keys() {
         log.grant(10, id, 60 + id.abs());
     }
     log.put("a", 9).expect("the lease is there");
+    for at_s in [71, 72] {
+        log.store.set_time(at_s * MICROS);
+        log.store.begin_lease_grace();
+    }
+    assert_eq!(log.store.next_lease_end_us(), Some(74 * MICROS));
     let written: Vec<u8> = crate::checkpoint::Writer::new(log.store.snapshot()).flatten().collect();
     let mut reader = crate::checkpoint::Reader::new();
     reader.push(&written).expect("it is sound");

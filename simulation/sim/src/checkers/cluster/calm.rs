@@ -84,7 +84,6 @@ impl Checker for Calm {
                 message:
                     PeerMessage::Forward(_)
                     | PeerMessage::ForwardRefused(_)
-                    | PeerMessage::ForwardApplied(_)
                     | PeerMessage::ForwardProbe(_)
                     | PeerMessage::ForwardMissing(_),
                 ..

@@ -1,7 +1,7 @@
 //! A minimal reference model of leases, and of the leased keys with which clients queue for an etcd
 //! lock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tenure_store::{Caller, Command, LeaseCommand};
@@ -42,9 +42,21 @@ pub(crate) struct LeaseModel {
     claims: BTreeMap<i64, i64>,
     /// The fencing token that is the value of the key that the lock protects.
     protected: Option<i64>,
+    /// The ends of the grace periods of all terms since one began without leases.
+    grace_ends_us: BTreeSet<u64>,
 }
 
 impl LeaseModel {
+    /// Begins the grace period of a new leader: 3 s, rounded up to a tenth of a second.
+    pub(crate) fn begin_term(&mut self, time_us: u64) {
+        self.grace_ends_us.insert((time_us + 3 * SECOND_US).next_multiple_of(SECOND_US / 10));
+        self.grace_ends_us.retain(|_| !self.leases.is_empty());
+    }
+
+    fn expiry_us(&self, lease: &Lease) -> u64 {
+        *self.grace_ends_us.range(lease.end_us..).next().unwrap_or(&lease.end_us)
+    }
+
     /// Executes a lease command or a transaction of etcd's lock recipe, and returns the store's new
     /// revision. `revision` is the revision before the command, and `time_us` is the time that the
     /// leader stamped on its entry.
@@ -113,7 +125,7 @@ impl LeaseModel {
             LeaseCommand::Revoke { id } => self.end(*id),
             LeaseCommand::Expire { ids } => {
                 let is_over =
-                    |id: &&i64| self.leases.get(id).is_some_and(|lease| lease.end_us <= time_us);
+                    |id: &&i64| self.leases.get(id).is_some_and(|it| self.expiry_us(it) <= time_us);
                 let over: Vec<i64> = ids.iter().filter(is_over).copied().collect();
                 over.into_iter().map(|id| self.end(id)).sum()
             }

@@ -1,7 +1,7 @@
 //! Checks that no lease expires early (behaviour A3), and that no two clients hold a lock at the
 //! same time (behaviour Z3).
 //!
-//! A lease must last for its TTL from the time when its last successful grant or renewal was
+//! A lease must last for the TTL in each response, from the time when that grant or renewal was
 //! requested, measured by the fastest clock that a member may have. A client that has read that its
 //! claim is the oldest holds the lock until it releases the lock, or until its lease may expire.
 
@@ -78,10 +78,10 @@ impl Checker for Leases {
                     Reply::Write(Ok(written))
                         if written.result.is_ok() && asked.action.is_grant() =>
                     {
-                        self.was_there(asked, moment.at_us, drift_ppm);
+                        self.was_there(asked, None, moment.at_us, drift_ppm);
                     }
                     Reply::KeepAlive(Ok(renewed)) if renewed.ttl_s > 0 => {
-                        self.was_there(asked, moment.at_us, drift_ppm);
+                        self.was_there(asked, Some(renewed.ttl_s), moment.at_us, drift_ppm);
                     }
                     Reply::KeepAlive(Ok(_)) => return self.check_ended(judge, asked, moment.at_us),
                     Reply::Read(Ok(read)) => {
@@ -116,12 +116,13 @@ impl Leases {
         self.asked.insert(request, Asked { action, at_us, jumped_us: self.jumped_us });
     }
 
-    /// Records a successful grant or renewal: the lease must now last for its TTL from the time of
-    /// the request `asked`.
-    fn was_there(&mut self, asked: Asked, now_us: u64, drift_ppm: u64) {
+    /// Records a successful grant or renewal: the lease must now last for `promised_s`, or else its
+    /// whole TTL, from the time of the request `asked`.
+    fn was_there(&mut self, asked: Asked, promised_s: Option<i64>, now_us: u64, drift_ppm: u64) {
         let Some(held) = self.held.get_mut(&asked.action.id()) else { return };
         // Measured by the fastest clock allowed.
-        let lasts_us = held.ttl_s as u64 * SECOND_US * PPM / (PPM + drift_ppm);
+        let lasts_us =
+            promised_s.unwrap_or(held.ttl_s) as u64 * SECOND_US * PPM / (PPM + drift_ppm);
         held.sure_until_us = held.sure_until_us.max(asked.at_us + lasts_us + asked.jumped_us);
         held.granted_at_us.get_or_insert(now_us);
     }
@@ -174,7 +175,7 @@ mod tests {
             let mut leases = Leases::default();
             let asked = |at_us| Asked { action: LeaseAction::Renew { id: 7 }, at_us, jumped_us: 0 };
             leases.held.insert(7, Held { ttl_s: 2, ..Held::default() });
-            leases.was_there(asked(1_000), 2_000, 0);
+            leases.was_there(asked(1_000), None, 2_000, 0);
             leases.jumped_us = jumped_us;
             leases
                 .check_ended(&Judge::default(), asked(3_000), ended_at_us)
@@ -192,7 +193,7 @@ mod tests {
         let asked = |id, at_us| Asked { action: look(id), at_us, jumped_us: 0 };
         for id in [1, 2] {
             leases.held.insert(id, Held { ttl_s: 2, ..Held::default() });
-            leases.was_there(asked(id, id as u64 * 1_000_000), 2_000_000, 0);
+            leases.was_there(asked(id, id as u64 * 1_000_000), None, 2_000_000, 0);
         }
         leases.on_locked(&Judge::default(), asked(1, 2_000_000), 2_000_000).unwrap();
         assert_eq!(

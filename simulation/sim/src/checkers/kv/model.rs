@@ -92,6 +92,13 @@ impl Model {
         self.users.allows(caller, content) && !is_foreign
     }
 
+    /// Notes the time of the next log entry, and whether that is the first of its term.
+    pub(crate) fn on_time(&mut self, time_us: u64, begins_term: bool) {
+        if begins_term {
+            self.leases.begin_term(time_us);
+        }
+    }
+
     /// Executes the next log entry, on which the leader stamped the time `time_us`.
     pub(crate) fn take(&mut self, caller: Option<&Caller>, content: &Content, time_us: u64) {
         match content {

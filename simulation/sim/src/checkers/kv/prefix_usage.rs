@@ -26,8 +26,16 @@ impl Checker for PrefixUsage {
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
             _ if !moment.plan.has_tenant_admin => {}
-            Observation::Workload(Activity::Committed { entry, time, caller, content, .. }) => {
+            Observation::Workload(Activity::Committed {
+                entry,
+                time,
+                begins_term,
+                caller,
+                content,
+                ..
+            }) => {
                 self.model.value_bytes = moment.plan.clients.value_bytes;
+                self.model.on_time(time.0, *begins_term);
                 self.model.take(*caller, content, time.0);
                 self.by_index.insert(entry.index.0, self.model.usage());
             }

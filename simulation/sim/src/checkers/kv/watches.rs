@@ -52,10 +52,15 @@ impl Checker for Watches {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> CheckResult {
         match observation {
-            Observation::Workload(Activity::Committed { time, caller, content, .. })
-                if moment.plan.watchers > 0 =>
-            {
+            Observation::Workload(Activity::Committed {
+                time,
+                begins_term,
+                caller,
+                content,
+                ..
+            }) if moment.plan.watchers > 0 => {
                 self.model.value_bytes = moment.plan.clients.value_bytes;
+                self.model.on_time(time.0, *begins_term);
                 self.model.take(*caller, content, time.0);
             }
             &Observation::Workload(Activity::WatchBegun {

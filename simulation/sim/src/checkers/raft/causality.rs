@@ -168,7 +168,6 @@ impl Causality {
                 changes_node(member, envelope)
             }
             PeerMessage::ForwardRefused(_)
-            | PeerMessage::ForwardApplied(_)
             | PeerMessage::ForwardMissing(_)
             | PeerMessage::MembersChanged(_)
                 if heard < started =>

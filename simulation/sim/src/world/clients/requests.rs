@@ -92,20 +92,26 @@ pub(crate) fn on_reply(
     if zookeeper::on_zookeeper_reply(world, member, number, has_failed) {
         return;
     }
-    let process = world.process(member);
+    let now = world.members[member].clock.time_at(world.now_us);
+    let Process { replica, front_end, .. } = world.process(member);
+    if let Some(batch) = front_end.renewing.remove(&number) {
+        let results = if let tenure_replica::Reply::Write(outcome) = reply {
+            front_end.renewals.finish(&batch, outcome)
+        } else if let Some(promise) = replica.take_promise(number)
+            && let Some((revision, time)) = replica.own_position()
+        {
+            front_end.renewals.on_promise(now, &batch, &promise, revision, time.0)
+        } else {
+            Vec::new()
+        };
+        for (renewal, kept) in results {
+            deliver(world, member, renewal, Reply::KeepAlive(kept), index);
+        }
+        return;
+    }
     let reply = match reply {
-        tenure_replica::Reply::Write(outcome) => {
-            if let Some(batch) = process.front_end.renewing.remove(&number) {
-                for (renewal, kept) in process.front_end.renewals.finish(batch, outcome) {
-                    deliver(world, member, renewal, Reply::KeepAlive(kept), index);
-                }
-                return;
-            }
-            Reply::Write(outcome)
-        }
-        tenure_replica::Reply::Read(outcome) => {
-            Reply::Read(outcome.map(|()| process.replica.read_point()))
-        }
+        tenure_replica::Reply::Write(outcome) => Reply::Write(outcome),
+        tenure_replica::Reply::Read(outcome) => Reply::Read(outcome.map(|()| replica.read_point())),
         tenure_replica::Reply::Change(outcome) => Reply::Change(outcome),
     };
     deliver(world, member, number, reply, index);

@@ -283,7 +283,11 @@ pub(crate) fn serve_zookeeper(world: &mut World, member: usize) -> bool {
         && let Some((overdue, command)) = processor.overdue_renewal(now)
     {
         *renewal = Some((
-            replica.extend_timers(now, &AnyCommand::new::<Kv>(Proposal(Command::Znodes(command)))),
+            replica.extend_timers(
+                now,
+                &AnyCommand::new::<Kv>(Proposal(Command::Znodes(command))),
+                tenure_kv::zookeeper::Renewal::TIMEOUT_US,
+            ),
             overdue,
         ));
         has_proposed = true;

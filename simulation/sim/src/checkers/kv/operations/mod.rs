@@ -97,7 +97,15 @@ impl Checker for Operations {
                 self.model.skip();
                 Ok(())
             }
-            Observation::Workload(Activity::Committed { entry, time, caller, content, .. }) => {
+            Observation::Workload(Activity::Committed {
+                entry,
+                time,
+                begins_term,
+                caller,
+                content,
+                ..
+            }) => {
+                self.model.on_time(time.0, *begins_term);
                 self.model.value_bytes = moment.plan.clients.value_bytes;
                 self.on_committed(judge, entry.index.0, time.0, *caller, content)
             }
