@@ -11,7 +11,7 @@ use tenure_replica::{
     MemberChange, Replica, ReplicaStatus, StateMachine,
 };
 use tokio::sync::watch;
-use tokio::time::{Duration, timeout};
+use tokio::time::timeout;
 
 use crate::error::{ProposeError, StopError, TransferFailure};
 use crate::event_loop::requests::{OnOutcome, Proposer, Request};
@@ -76,27 +76,23 @@ impl<M: StateMachine> Member<M> {
         self.propose_if(command, Conditions::default()).await
     }
 
-    /// Like [`Self::propose`], for a command that has `waited` in admission control. `on_outcome`
-    /// is called when the proposal completes, even if the future was dropped earlier.
+    /// Like [`Self::propose`], for a command that has passed admission control. `on_outcome` is
+    /// called when the proposal completes, even if the future was dropped earlier.
     #[doc(hidden)]
     pub async fn propose_admitted(
         &self,
         command: M::Command,
         conditions: Option<Box<Conditions>>,
-        waited: Duration,
         on_outcome: impl FnOnce(Result<&M::Output, Failure>) + Send + 'static,
     ) -> Result<M::Output, Failure> {
         let on_outcome: Option<OnOutcome> = Some(Box::new(|outcome| {
             let typed = outcome.as_ref().map(AnyOutput::downcast_ref::<M>);
             on_outcome(typed.map_err(ProposeError::failure));
         }));
-        let waited_us = u32::try_from(waited.as_micros()).unwrap_or(u32::MAX);
         let write = Self::encode(command, conditions.map(|it| *it).unwrap_or_default());
         let outcome = self
             .shared
-            .request(|reply| {
-                Request::Propose(write, Proposer { reply, on_outcome }, Some(waited_us))
-            })
+            .request(|reply| Request::Propose(write, Proposer { reply, on_outcome }))
             .await?;
         outcome.map(AnyOutput::downcast::<M>).map_err(|error| error.failure())
     }
@@ -113,7 +109,7 @@ impl<M: StateMachine> Member<M> {
         &self,
         write: EncodedWrite,
     ) -> Result<M::Output, ProposeError> {
-        let request = |reply| Request::Propose(write, Proposer { reply, on_outcome: None }, None);
+        let request = |reply| Request::Propose(write, Proposer { reply, on_outcome: None });
         Ok(self.shared.request(request).await??.downcast::<M>())
     }
 

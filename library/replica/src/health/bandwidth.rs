@@ -8,14 +8,16 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::quorum::quorum_value;
-use tenure_raft::{Configuration, NodeId, Quorum, Time};
+use tenure_raft::{Configuration, Node, NodeId, Quorum, Time};
 
 /// The time in which the links must deliver a test, and whose load the test has, in microseconds.
 const TEST_US: u64 = 500_000;
 /// The size of a test without load. It spans several packets, like a typical batch of entries.
 pub(crate) const MIN_TEST_BYTES: u32 = 8 << 10;
-/// The size of the largest test.
-pub(crate) const MAX_TEST_BYTES: u32 = 1 << 20;
+/// The size of the largest test before a leader that may have failed is replaced.
+const MAX_TEST_BYTES: u32 = 1 << 20;
+/// The size of the largest test that compares a follower with a working leader.
+pub(crate) const MAX_COMPARISON_BYTES: u32 = 4 << 20;
 /// TCP's initial congestion window (RFC 6928), which doubles with each round trip.
 const INITIAL_WINDOW_BYTES: u32 = 14_600;
 /// The time over which the load is averaged, in microseconds. It is shorter than the time for which
@@ -44,10 +46,30 @@ impl Load {
     }
 
     /// The size of a test for this load.
-    pub(crate) fn test_bytes(mut self, now: Time) -> u32 {
+    pub(crate) fn test_bytes(self, now: Time) -> u32 {
+        self.recent_bytes(now).clamp(MIN_TEST_BYTES.into(), MAX_TEST_BYTES.into()) as u32
+    }
+
+    /// The size of a test in which a follower sends half as much again as the leader `node`.
+    ///
+    /// A leader whose links are full appends only what they carry, so an idle follower with the
+    /// same links would pass the test of that load. Entries that are not committed yet give an
+    /// upper bound of what the links carry, even if nothing was appended lately.
+    pub(crate) fn comparison_bytes(self, now: Time, node: &Node) -> u64 {
+        let log = node.log();
+        let uncommitted = log.unapplied().filter(|entry| entry.id.index > log.commit_index());
+        let backlog_bytes: u64 = uncommitted.map(|entry| entry.size_bytes() as u64).sum();
+        let sent_bytes = backlog_bytes * TEST_US / node.commit_delay_us(now).max(PERIOD_US);
+        // The leader has one receiver more than the follower, which leaves the leader out.
+        let receivers = (node.configuration().voters.len() as u64).max(3) - 1;
+        let bytes = self.recent_bytes(now).max(sent_bytes) * receivers / (receivers - 1);
+        (bytes + bytes / 2).max(MIN_TEST_BYTES.into())
+    }
+
+    /// The bytes that were appended in the time of one test.
+    fn recent_bytes(mut self, now: Time) -> u64 {
         self.record(now, 0);
-        let bytes = self.bytes.max(self.previous_bytes) / (PERIOD_US / TEST_US);
-        bytes.clamp(MIN_TEST_BYTES.into(), MAX_TEST_BYTES.into()) as u32
+        self.bytes.max(self.previous_bytes) / (PERIOD_US / TEST_US)
     }
 }
 

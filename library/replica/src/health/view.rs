@@ -26,6 +26,8 @@ pub(crate) struct View<'a> {
     pub(crate) commit_delay_us: u64,
     /// The time for which the leader's log write in flight has been running, in microseconds.
     pub(crate) running_write_us: u64,
+    /// The size of the bandwidth test that a follower must pass to be preferred to the leader.
+    pub(crate) comparison_bytes: u64,
     /// The other voters.
     pub(crate) followers: BTreeMap<NodeId, Follower<'a>>,
 }

@@ -3,6 +3,7 @@
 use tenure_raft::NodeId;
 
 use super::types::TransferReason;
+use crate::health::bandwidth::MAX_COMPARISON_BYTES;
 use crate::health::report::LatencyReport;
 use crate::health::view::{Part, View, largest_part};
 
@@ -18,6 +19,8 @@ pub(crate) struct Standings {
     pub(crate) cause: TransferReason,
     /// The latency that clients see, if there are any writes.
     pub(crate) measured_us: Option<u64>,
+    /// Whether a bandwidth test can be large enough to show that a follower would send more.
+    pub(crate) is_load_testable: bool,
     pub(crate) candidates: Vec<Candidate>,
 }
 
@@ -68,6 +71,7 @@ impl Standings {
                 Part::Scheduling => TransferReason::SchedulingDelay,
             },
             measured_us: view.measured_us(),
+            is_load_testable: view.comparison_bytes <= MAX_COMPARISON_BYTES.into(),
             candidates: followers.keys().filter_map(candidate).collect(),
         })
     }

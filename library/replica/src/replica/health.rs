@@ -6,7 +6,7 @@ use tenure_raft::{Configuration, Entry, Event, Index, Node, NodeId, Time};
 
 use super::shared::Shared;
 use crate::Options;
-use crate::health::bandwidth::{BandwidthTest, Load, MAX_TEST_BYTES};
+use crate::health::bandwidth::{BandwidthTest, Load, MAX_COMPARISON_BYTES};
 use crate::health::lag::Lag;
 use crate::health::monitor::Monitor;
 use crate::health::report::{LatencyReport, ProbeId};
@@ -32,8 +32,6 @@ pub(super) struct Health {
     favors_early_commit: bool,
     /// The latency of a write without queues in the network, as of the last round.
     unqueued_latency_us: u64,
-    /// The time for which the latest write has waited for its admission, in microseconds.
-    admission_us: u64,
     /// The time at which this member learned of its current leader.
     led_since: Time,
     /// The time at which this member last received bytes of an entry or a snapshot.
@@ -63,7 +61,6 @@ impl Health {
             applicable: Index(0),
             favors_early_commit: false,
             unqueued_latency_us: 0,
-            admission_us: 0,
             led_since: now,
             received_at: now,
             busy_since: now,
@@ -133,11 +130,17 @@ impl Health {
         self.load.test_bytes(now)
     }
 
+    /// The size of the bandwidth test that shows whether a follower could send more than this
+    /// leader does.
+    pub(super) fn comparison_bytes(&self, shared: &Shared) -> u32 {
+        self.load.comparison_bytes(shared.now, &shared.node).min(MAX_COMPARISON_BYTES.into()) as u32
+    }
+
     /// Begins a test of whether this member could replace `leader`, unless a recent one will do.
     pub(super) fn test_bandwidth(&mut self, shared: &mut Shared, leader: NodeId, bytes: u32) {
         // The leader is comparing its measurements with these, which must be equally recent.
         self.monitor.speed_up(shared.now);
-        let bytes = bytes.min(MAX_TEST_BYTES);
+        let bytes = bytes.min(MAX_COMPARISON_BYTES);
         let is_voter = |id| shared.node.configuration().is_voter(id);
         let is_tested = self.test.as_ref().is_some_and(|test| {
             !test.has_expired(shared.now) && test.answers(bytes, self.carries_load(shared))
@@ -211,10 +214,6 @@ impl Health {
         self.monitor.on_scheduling_delay(delay_us);
     }
 
-    pub(super) fn on_admitted(&mut self, waited_us: u64) {
-        self.admission_us = waited_us;
-    }
-
     /// Observes the moment before Raft handles a message, to notice the start of new work.
     pub(super) fn on_raft_message(&mut self, shared: &Shared) {
         if !is_busy(&shared.node) {
@@ -259,13 +258,13 @@ impl Health {
         self.test.as_ref().is_some_and(|test| result(test) != Some(true))
     }
 
-    /// The time from a write's arrival until it is applied here, in microseconds: that of the
+    /// The time from a write's proposal until it is applied here, in microseconds: that of the
     /// latest write, or the age of one that waits. Time under an earlier leader does not count.
     fn write_us(&self, shared: &Shared, writes: WriteTimes) -> Option<u64> {
         let Shared { now, options, .. } = shared;
         let taken_us = |deadline: Time, end: Time| {
             let proposed_at = Time(deadline.0.saturating_sub(options.request_timeout_us));
-            (end.since_us(proposed_at) + self.admission_us).min(end.since_us(self.led_since))
+            end.since_us(proposed_at.max(self.led_since))
         };
         let is_recent = |end: Time| now.since_us(end) < options.raft.election_timeout_us / 2;
         let finished = writes.finished.filter(|&(_, end)| is_recent(end));
@@ -315,6 +314,7 @@ impl Health {
             pessimistic: self.monitor.pessimistic(),
             commit_delay_us: node.commit_delay_us(shared.now),
             running_write_us: self.monitor.running_write_us(shared.now),
+            comparison_bytes: self.load.comparison_bytes(shared.now, node),
             followers: voters.map(|(id, index)| (id, self.follower(shared, id, index))).collect(),
         }
     }

@@ -195,12 +195,6 @@ impl Replica {
         self.propose_if::<M>(now, command, Conditions::default())
     }
 
-    /// Reports for how long the next proposal has waited in the caller's admission control, in
-    /// microseconds. Its client has waited for that time too, so it counts for leader placement.
-    pub fn on_admitted(&mut self, waited_us: u64) {
-        self.health.on_admitted(waited_us);
-    }
-
     /// Proposes a command like [`Self::propose`], to be executed only if `conditions` hold.
     pub fn propose_if<M: StateMachine>(
         &mut self,

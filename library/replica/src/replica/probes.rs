@@ -52,7 +52,7 @@ impl Replica {
     pub(super) fn probe(&mut self) {
         let shared = &mut self.shared;
         let is_leader = shared.node.role() == RoleKind::Leader;
-        let test_bytes = self.placement.test_bytes(self.health.test_bytes(shared.now));
+        let test_bytes = self.placement.test_bytes(shared, &self.health);
         let probe = PlacementMessage::Probe {
             id: ProbeId { incarnation: shared.identity.incarnation, sent_at: shared.now },
             transfer: self.placement.announced(shared.now),

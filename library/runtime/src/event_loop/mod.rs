@@ -221,10 +221,7 @@ impl EventLoop {
 
     fn on_request(&mut self, now: Time, request: Request) {
         match request {
-            Request::Propose(write, proposer, waited) => {
-                if let Some(waited_us) = waited {
-                    self.replica.on_admitted(waited_us.into());
-                }
+            Request::Propose(write, proposer) => {
                 self.proposals.insert(self.replica.propose_encoded(now, write), proposer);
             }
             Request::Read(query) => drop(self.reads.insert(self.replica.read(now), query)),

@@ -29,8 +29,7 @@ const MAX_BATCHES: usize = 8;
 /// A request from a `Member` handle to the event loop. Requests have a lower priority than inputs
 /// from peers and disks.
 pub(crate) enum Request {
-    /// A proposal, and the microseconds for which it has waited if it has passed admission control.
-    Propose(EncodedWrite, Proposer, Option<u32>),
+    Propose(EncodedWrite, Proposer),
     /// A linearizable read. The query runs after a ReadIndex round.
     Read(Box<dyn Query>),
     /// A command that postpones timers of the state machine, such as a lease renewal, without

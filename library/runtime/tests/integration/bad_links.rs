@@ -122,15 +122,44 @@ async fn a_congested_leader_returns_to_the_predecessor_of_another_member() {
 
 #[tokio::test(start_paused = true)]
 async fn one_entry_that_takes_twelve_seconds_is_no_stall_but_fails_a_trial() {
-    for (is_on_trial, expected_terms) in [(false, 0), (true, 1)] {
+    for (is_chosen, wait_s, expected_terms) in [(true, 5, 0), (false, 5, 1), (false, 30, 0)] {
         let (cluster, members) = start().await;
-        if !is_on_trial {
+        if is_chosen {
             members[1].transfer_leadership(Some(members[1].id())).await.unwrap();
         }
         limit_uplinks(&cluster, 1, THIN);
-        sleep(Duration::from_secs(30)).await;
+        sleep(Duration::from_secs(wait_s)).await;
         assert_eq!(terms_during(&members[1], 1, 600_000, 20_000).await, expected_terms);
         assert_eq!(members[0].read(|sink| sink.0).await, Ok(600_000));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bulk_load_does_not_fail_a_trial_if_all_links_are_alike() {
+    for (link_bytes_per_s, values, bytes) in [(1_250_000, 6, 500_000), (31_000, 1, 150_000)] {
+        let (cluster, members) = start().await;
+        for from in 0..3 {
+            let bytes_per_s = NonZeroU64::new(link_bytes_per_s);
+            limit_uplinks(&cluster, from, LinkLimits { bytes_per_s, max_packet_bytes: None });
+        }
+        // The first packet after the change may still have the size for a fast link.
+        terms_during(&members[1], 1, 0, 2000).await;
+        let term = members[1].leadership().borrow().term;
+        let mut writers = JoinSet::new();
+        for _ in 0..values.min(4) {
+            let member = members[1].clone();
+            writers.spawn(async move {
+                for _ in 0..values {
+                    // The entry on the thin links outlasts its timeout.
+                    let _ = member.propose("x".repeat(bytes)).await;
+                }
+            });
+        }
+        writers.join_all().await;
+        sleep(Duration::from_secs(10)).await;
+        let written = values.min(4) * values * bytes;
+        assert_eq!(members[0].read(|sink| sink.0).await, Ok(written));
+        assert_eq!(members[1].leadership().borrow().term, term, "at {link_bytes_per_s} B/s");
     }
 }
 

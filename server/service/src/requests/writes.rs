@@ -143,11 +143,9 @@ impl Service {
             let Checked { proposal, conditions, .. } = checked?;
             self.note(|record| record.admitted = Some(permit.admitted_at()));
             let session = renewed_session(&proposal.0);
-            let waited = permit.waited();
             // The member calls this, so that a client cannot escape a debt by cancelling.
             let complete = |result: Result<&Written, _>| permit.complete(result.map(|it| it.work));
-            let written =
-                self.shared.member.propose_admitted(proposal, conditions, waited, complete).await;
+            let written = self.shared.member.propose_admitted(proposal, conditions, complete).await;
             if matches!(
                 written,
                 Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. })

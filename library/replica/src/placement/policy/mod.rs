@@ -31,8 +31,8 @@ const FAILURE_STRIKES: u32 = 3;
 const BAR_TIMEOUTS: u64 = 10;
 /// The time after the end of a bar at which its strikes are forgotten.
 pub(crate) const MEMORY_TIMEOUTS: u64 = 800;
-/// The time in which a leader has not proven itself. If it passes leadership on, the trial goes on.
-const PROBATION_TIMEOUTS: u64 = 40;
+/// The length of a trial. If the new leader passes leadership on, the same trial continues.
+const TRIAL_TIMEOUTS: u64 = 40;
 /// The time in which a new leader's measurements begin to show the work of a leader.
 const SETTLING_TIMEOUTS: u64 = 2;
 
@@ -55,8 +55,7 @@ struct Bar {
     until: Time,
 }
 
-/// The latest automatic transfer, until it is undone or overruled. It stays open because the load
-/// that a new leader cannot carry may come at any time.
+/// The latest automatic transfer, until it is undone, overruled, or [`TRIAL_TIMEOUTS`] old.
 #[derive(Clone, Copy, Debug)]
 struct Trial {
     /// The member that gave way, and its last term as the leader.
@@ -149,8 +148,7 @@ impl Policy {
             Congested, Connectivity, Impeded, Priority, SchedulingDelay, SlowDisk, SlowNetwork,
             Stalled,
         };
-        let memory_us = MEMORY_TIMEOUTS * self.election_timeout_us;
-        self.bars.retain(|_, bar| now < bar.until.after(memory_us));
+        self.forget(now);
         self.preferred.clear();
         if notice.attempts > 0 {
             self.bar(now, notice.target, notice.attempts);
@@ -169,8 +167,6 @@ impl Policy {
             // The trial ends once the predecessor leads.
             Some(Stalled | Congested) => {}
             Some(_) => {
-                let probation_us = PROBATION_TIMEOUTS * self.election_timeout_us;
-                self.trial.take_if(|it| now.since_us(it.began) >= probation_us);
                 let TransferNotice { term, queueing_us, .. } = notice;
                 let queueing_us = queueing_us.into();
                 self.trial.get_or_insert(Trial {
@@ -181,6 +177,13 @@ impl Policy {
                 });
             }
         }
+    }
+
+    /// Ends the trial and forgets the strikes whose time is over.
+    fn forget(&mut self, now: Time) {
+        let timeout_us = self.election_timeout_us;
+        self.trial.take_if(|it| now.since_us(it.began) >= TRIAL_TIMEOUTS * timeout_us);
+        self.bars.retain(|_, bar| now < bar.until.after(MEMORY_TIMEOUTS * timeout_us));
     }
 
     fn bar(&mut self, now: Time, member: NodeId, strikes: u32) {
@@ -213,8 +216,7 @@ impl Policy {
 
     /// Takes the standings of one round, and returns the transfer that is due, if any.
     pub(crate) fn decide(&mut self, now: Time, own: &Standings) -> Option<AutomaticTransfer> {
-        let memory_us = MEMORY_TIMEOUTS * self.election_timeout_us;
-        self.bars.retain(|_, bar| now < bar.until.after(memory_us));
+        self.forget(now);
         // Noise may interrupt a preference briefly. After a longer gap, it must begin again.
         self.preferred.retain(|_, it| now.since_us(it.last_at) <= self.election_timeout_us);
         if let Some(choice) = &mut self.choice
@@ -265,7 +267,7 @@ impl Policy {
 
     /// Returns the predecessor, if clients now wait clearly longer than they would with it.
     fn better_predecessor(&self, own: &Standings) -> Option<Candidate> {
-        let trial = self.trial?;
+        let trial = self.trial.filter(|_| own.is_load_testable)?;
         let predecessor = own.candidates.iter().find(|it| it.id == trial.predecessor)?;
         let expected_us = at_follower_us(predecessor.latency_us) + trial.queueing_us;
         // Bursts of load delay writes by less than this margin with any leader.

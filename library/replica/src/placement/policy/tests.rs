@@ -30,13 +30,13 @@ impl Leader {
         Leader { policy: Policy::new(1_000_000), now: Time(0), candidate, measured_ms: None }
     }
 
-    /// Returns a leader to which the candidate gave way a minute ago, with that queueing delay.
+    /// Returns a leader to which the candidate gave way ten seconds ago, with that queueing delay.
     fn on_trial(queueing_ms: u64) -> Leader {
         let mut leader = Leader::new(0);
         let notice = leader.policy.notice(Term(1), OWN, Some(SLOW), queueing_ms * 1_000);
         leader.policy.on_transfer(leader.now, OTHER, notice, true);
         leader.policy.on_leader(OWN, Term(2));
-        leader.now = Time(60_000_000);
+        leader.now = Time(10_000_000);
         leader
     }
 
@@ -49,6 +49,7 @@ impl Leader {
             typical_us: own_ms * 1_000,
             pessimistic_us: own_ms * 1_000,
             cause: SLOW,
+            is_load_testable: true,
             measured_us: self.measured_ms.map(|ms| ms * 1_000),
             candidates: vec![Candidate {
                 latency_us: candidate_ms * 1_000,
@@ -156,9 +157,19 @@ fn leadership_does_not_return_to_a_member_whose_links_have_become_thin() {
     let mut leader = Leader::on_trial(0);
     leader.candidate.carries_load = Some(false);
     leader.measured_ms = Some(5_000);
-    assert_eq!(leader.run(100, 10, 10), None);
+    assert_eq!(leader.run(10, 10, 10), None);
     leader.candidate.carries_load = Some(true);
     assert_eq!(leader.run(100, 10, 10), Some(0));
+}
+
+#[test]
+fn a_trial_ends_after_forty_election_timeouts() {
+    for (calm_s, expected) in [(28, Some(1)), (29, None)] {
+        let mut leader = Leader::on_trial(0);
+        assert_eq!(leader.run(calm_s, 10, 10), None);
+        leader.measured_ms = Some(5_000);
+        assert_eq!(leader.run(100, 10, 10), expected);
+    }
 }
 
 #[test]

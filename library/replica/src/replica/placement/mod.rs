@@ -9,6 +9,7 @@ use tenure_raft::{
     Configuration, Envelope, Event, Message, Node, NodeId, RoleKind, Term, Time, TransferError,
 };
 
+use super::health::Health;
 use super::shared::Shared;
 use crate::health::bandwidth::MIN_TEST_BYTES;
 use crate::health::report::ProbeId;
@@ -130,14 +131,15 @@ impl Placement {
         self.policy.is_undecided(now) || self.is_transferring(now) || self.is_disk_slow
     }
 
-    /// The size of the bandwidth test that this leader needs of its followers, given the size for
-    /// the present load; 0 if it needs none.
-    pub(super) fn test_bytes(&self, load_bytes: u32) -> u32 {
+    /// The size of the bandwidth test that this leader needs of its followers; 0 if it needs none.
+    pub(super) fn test_bytes(&self, shared: &Shared, health: &Health) -> u32 {
         if self.may_be_stalled {
             // Any progress is better than none.
             MIN_TEST_BYTES
-        } else if self.is_disk_slow || self.policy.has_preference() {
-            load_bytes
+        } else if self.is_disk_slow {
+            health.test_bytes(shared.now)
+        } else if self.policy.has_preference() {
+            health.comparison_bytes(shared)
         } else {
             0
         }

@@ -34,8 +34,6 @@ pub(super) struct Write {
 pub(super) struct Admitted {
     write: Write,
     slot: Slot,
-    /// The times at which its rates and the window have let the write pass.
-    pub(super) paid_at: Instant,
     pub(super) at: Instant,
     in_flight_bytes: usize,
 }
@@ -68,7 +66,7 @@ struct Waiting {
 #[derive(Clone, Copy)]
 enum Place {
     Rate(Ticket),
-    Window { ticket: Ticket, paid_at: Instant },
+    Window(Ticket),
 }
 
 /// The writes that wait at one member, or are in flight.
@@ -128,7 +126,7 @@ impl Controller {
     pub(super) fn cancel(&mut self, now: Instant, id: WriteId) {
         let Waiting { write, place, .. } = self.take_waiting(id);
         match (place, &write.payment) {
-            (Place::Window { ticket, .. }, _) => self.queue_of(&write).remove(ticket),
+            (Place::Window(ticket), _) => self.queue_of(&write).remove(ticket),
             (Place::Rate(ticket), Some(payment)) => self.rates.withdraw(now, payment, ticket),
             (Place::Rate(_), None) => unreachable!("only a write with a bill waits for a rate"),
         }
@@ -184,9 +182,8 @@ impl Controller {
             }
         }
         if let Some((id, slot)) = self.queue.pop().or_else(|| self.long.queue.pop()) {
-            let Waiting { write, place, .. } = self.take_waiting(id);
-            let Place::Window { paid_at, .. } = place else { unreachable!("it was in that queue") };
-            return Some((id, Ok(self.admit(now, write, slot, paid_at))));
+            let write = self.take_waiting(id).write;
+            return Some((id, Ok(self.admit(now, write, slot))));
         }
         self.expire(now).map(|(id, limit)| (id, Err(limit)))
     }
@@ -237,10 +234,10 @@ impl Controller {
             return None;
         }
         let ticket = match self.queue_of(&write).push(id, write.client, write.share_bytes) {
-            Ok(slot) => return Some(self.admit(now, write, slot, now)),
+            Ok(slot) => return Some(self.admit(now, write, slot)),
             Err(ticket) => ticket,
         };
-        let place = Place::Window { ticket, paid_at: now };
+        let place = Place::Window(ticket);
         self.put_waiting(id, Waiting { write, place, expires: Some(now + self.request_timeout) });
         None
     }
@@ -249,8 +246,8 @@ impl Controller {
         if write.share_bytes > LONG_BYTES { &mut self.long.queue } else { &mut self.queue }
     }
 
-    fn admit(&self, now: Instant, write: Write, slot: Slot, paid_at: Instant) -> Admitted {
-        Admitted { write, slot, paid_at, at: now, in_flight_bytes: self.in_flight_bytes() }
+    fn admit(&self, now: Instant, write: Write, slot: Slot) -> Admitted {
+        Admitted { write, slot, at: now, in_flight_bytes: self.in_flight_bytes() }
     }
 
     /// Refuses a write that is in excess of its rate, or that waits while no write is executed.
@@ -259,8 +256,8 @@ impl Controller {
         while let Some(&(_, id)) = self.expiries.first().filter(|(at, _)| *at <= now) {
             let limit = match self.waiting[&id].place {
                 Place::Rate(_) => Limit::WriteRate,
-                Place::Window { .. } if stalls_at <= now => Limit::Writes,
-                Place::Window { .. } => {
+                Place::Window(_) if stalls_at <= now => Limit::Writes,
+                Place::Window(_) => {
                     let waiting = self.take_waiting(id);
                     self.put_waiting(id, Waiting { expires: Some(stalls_at), ..waiting });
                     continue;

@@ -2,7 +2,7 @@
 //!
 //! An entry cannot be interrupted. If long ones followed each other without a gap, each step of a
 //! light client would wait for one from every member. So a member has one in flight, and leaves a
-//! gap after it if others write too. This is the only time at which admission control idles.
+//! gap after it if others write too. Apart from rates, admission control idles only then.
 
 use tenure_store::Work;
 use tokio::time::{Duration, Instant};

@@ -243,11 +243,6 @@ impl WritePermit {
         self.admitted.at
     }
 
-    /// The time for which the write has waited for the window.
-    pub(crate) fn waited(&self) -> Duration {
-        self.admitted.at - self.admitted.paid_at
-    }
-
     /// Ends the write with the work that it has taken, or with its failure.
     pub(crate) fn complete(mut self, result: Result<Work, Failure>) {
         self.outcome = match result {
