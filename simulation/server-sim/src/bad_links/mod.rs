@@ -96,8 +96,6 @@ pub(crate) async fn check(cluster: &Cluster, kind: BadLinks) {
     if results.puts_percent.min(results.reads_percent) + TOLERANCE_PERCENT >= 100 {
         // No control could be better by more than the tolerance.
         report.pass(Rule::NoWorseThanPlainRaft);
-    } else if let Some(reason) = excuse {
-        report.skip(Rule::NoWorseThanPlainRaft, reason);
     } else {
         trial.compare_with_control(&results).await;
     }
@@ -275,12 +273,10 @@ impl Trial<'_> {
             }
         };
         cluster.report.within(LIVENESS_BOUND, Rule::ServiceResumes, "move-leader", move_back).await;
-        let impeded_before = impeded_transfers(cluster).await;
         let (control, _) = self.run().await;
-        let excuse = (impeded_transfers(cluster).await != impeded_before).then_some(IMPEDED);
         let is_no_worse = results.puts_percent + TOLERANCE_PERCENT >= control.puts_percent
             && results.reads_percent + TOLERANCE_PERCENT >= control.reads_percent;
-        cluster.report.require_unless(excuse, is_no_worse, Rule::NoWorseThanPlainRaft, || {
+        cluster.report.require(is_no_worse, Rule::NoWorseThanPlainRaft, || {
             format!("{:?}: {results:?}, but {control:?} in the control", self.kind)
         });
         restart_all(cluster, false).await;

@@ -20,7 +20,7 @@ use crate::server::Server;
 /// time in which measurements from earlier faults are replaced.
 const PLACEMENT_BOUND: Duration = Duration::from_secs(12);
 
-/// The reason why a check of who leads, or a comparison with a control, cannot be judged.
+/// The reason why a check of who leads cannot be judged.
 pub(crate) const IMPEDED: &str = "lost values or a failing backup have moved leadership";
 
 /// Slows a member down, usually the leader, and may change a priority. Returns after a random time,

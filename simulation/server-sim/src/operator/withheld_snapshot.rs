@@ -11,8 +11,6 @@ use tokio::time::sleep;
 
 use crate::clients::scrape;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
-use crate::coverage::Event;
-use crate::plan::Feature;
 use crate::server::Server;
 
 /// Runs `work`, which needs `quorum` to serve while the other voters are unreachable. Returns
@@ -32,18 +30,17 @@ pub(super) async fn run_unless_withheld(
     }
 }
 
-/// Returns, shortly before liveness is due, if values were damaged and a member of `quorum` lacks
-/// entries that its leader has compacted.
+/// Returns, shortly before liveness is due, if the leader has damaged values, and a member of
+/// `quorum` lacks entries that it has compacted.
 async fn await_stall(cluster: &Cluster, quorum: &[Rc<Server>]) {
     sleep(LIVENESS_BOUND * 3 / 4).await;
-    let is_stalled = cluster.has_occurred(Event::Feature(Feature::DamagedValues))
-        && awaits_snapshot(cluster, quorum).await == Some(true);
-    if !is_stalled {
+    if awaits_snapshot(cluster, quorum).await != Some(true) {
         pending::<()>().await;
     }
 }
 
-/// Whether `servers` agree on a leader, and one of them is too far behind for its log.
+/// Whether `servers` have a leader with damaged values, and one of them is too far behind for its
+/// log.
 async fn awaits_snapshot(cluster: &Cluster, servers: &[Rc<Server>]) -> Option<bool> {
     let mut applied = Vec::new();
     let mut of_leader = None;
@@ -55,7 +52,7 @@ async fn awaits_snapshot(cluster: &Cluster, servers: &[Rc<Server>]) -> Option<bo
         if metric("etcd_server_has_leader")? == 0 {
             return Some(false);
         }
-        if metric("etcd_server_is_leader")? == 1 {
+        if metric("etcd_server_is_leader")? == 1 && metric("tenure_damaged_values")? > 0 {
             of_leader = Some(index.saturating_sub(server.catch_up_entries()));
         }
         applied.push(index);
