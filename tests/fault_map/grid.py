@@ -8,6 +8,8 @@ systems. The whole-server simulator can.
 import itertools
 from dataclasses import dataclass
 
+from tests.fault_map.operations import OPERATIONS
+
 FOREVER_MS = 3_600_000
 # The time for which a process with a CPU fault runs between two stops.
 CPU_SLICE_MS = 100
@@ -79,11 +81,14 @@ class Cell:
     target: str
     timing: str
     weakness: str | None = None
+    operation: str | None = None
 
     @property
     def name(self):
+        if (self.kind, self.severity) == NO_FAULT:
+            return f"{self.size}/none/{self.operation}"
         parts = [self.size, self.kind, self.severity, self.target, self.timing, self.weakness]
-        return "/".join(str(part) for part in parts if part)
+        return "/".join(str(part) for part in [*parts, self.operation] if part)
 
     @property
     def amount(self):
@@ -92,6 +97,7 @@ class Cell:
 
 # The pairs of kind and severity.
 FAULTS = [(kind, severity) for kind in AMOUNTS for severity in AMOUNTS[kind]]
+NO_FAULT = ("none", "mild")
 
 
 def _faults(kinds=AMOUNTS, severity=None):
@@ -121,4 +127,9 @@ CELLS = [
     Cell(3, "delay", "mild", "leader", "lasting", "thin-bulk"),
     Cell(3, "bandwidth", "mild", "all", "lasting", "large-put"),
     Cell(3, "disk", "extreme", "follower", "lasting", "cut-clients"),
+    *(
+        Cell(3, *fault, "follower", "lasting", operation=operation)
+        for operation in OPERATIONS
+        for fault in [NO_FAULT, *_STANDSTILLS]
+    ),
 ]

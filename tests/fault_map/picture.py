@@ -62,6 +62,8 @@ def draw(marks):
 
 def _column(cell):
     """Returns the panel's title, the timing and the label of a cell's column."""
+    if cell.operation:
+        return "3, operations; fault at a follower", cell.timing, cell.operation
     if cell.weakness in EXAMPLES:
         return "3, examples", cell.timing, cell.weakness
     members = "1 member" if cell.size == 1 else f"{cell.size} members"
@@ -70,7 +72,7 @@ def _column(cell):
 
 def _row_positions():
     rows, y = {}, GRID_TOP
-    for _, faults in itertools.groupby(grid.FAULTS, lambda it: it[0]):
+    for _, faults in itertools.groupby([grid.NO_FAULT, *grid.FAULTS], lambda it: it[0]):
         for fault in faults:
             rows[fault] = y + ROW // 2
             y += ROW
@@ -96,7 +98,7 @@ def _column_positions():
 
 
 def _heading(marks):
-    title = f"What clients see under {len(marks)} faults: Tenure compared with etcd"
+    title = f"What clients see in {len(marks)} cases: Tenure compared with etcd"
     yield _text(MARGIN, 34, f"{title} {programs.REFERENCE_ETCD}", font_size=17, font_weight="bold")
     x = MARGIN
     for mark, (*_, legend) in MARKS.items():
@@ -118,6 +120,8 @@ def _row_labels(rows, right):
 
 
 def _amount(kind, severity):
+    if (kind, severity) == grid.NO_FAULT:
+        return ""
     amount = grid.AMOUNTS[kind][severity]
     if amount == grid.FOREVER_MS:
         return "stalled" if kind == "disk" else "paused"

@@ -64,12 +64,12 @@ def test_a_difference_needs_repeats(tenure, etcd, runs):
 
 
 def test_an_exception_covers_only_a_loss_in_its_cell():
-    excepted = "3/bandwidth/severe/all/lasting"
-    worse = compare([figures(lost_sessions=1)], [figures()])
+    excepted = "3/bandwidth/mild/all/lasting/large-put"
+    worse = compare([figures(writes_percent=50)], [figures()])
     assert mark(excepted, worse) == "exception"
     assert mark("3/bandwidth/mild/all/lasting", worse) == "worse"
     assert mark(excepted, compare([figures()], [figures()])) == "level"
-    assert mark(excepted, compare([figures(writes_percent=50)], [figures()])) == "worse"
+    assert mark(excepted, compare([figures(lost_sessions=1)], [figures()])) == "worse"
     assert mark(excepted, None) == "failed"
 
 

@@ -7,10 +7,12 @@ import shutil
 import signal
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import requests
 
+from tests.fault_map import operations
 from tests.fault_map.grid import (
     CPU_SLICE_MS,
     RECOVERY_SECONDS,
@@ -74,14 +76,19 @@ class Trial:
 
     def start(self):
         """Starts the members and the clients, and returns when the load begins."""
-        self._network = RoutedNetwork(self._sandbox, self._system, size=self._cell.size)
-        self._members = self._network.members
+        cell = self._cell
+        size = cell.size + bool(cell.operation)
+        self._network = RoutedNetwork(self._sandbox, self._system, size=size)
+        self._spare = self._network.members.pop() if cell.operation else None
+        self._members = list(self._network.members)
+        path = self._sandbox.path
+        self._network.flags += operations.server_flags(cell.operation, self._system, path)
         self._links = {pair: HEALTHY_LINK for pair in itertools.permutations(self._members, 2)}
         self._set_links()
         for member in self._members:
             if self._cell.kind == "disk":
                 member.command.insert(0, self._slow_disk)
-            self._sandbox.enter_context(member.start(stdin=subprocess.PIPE, bufsize=0).popen.stdin)
+            self._start_member(member)
         # Placement would respect an operator's choice, so the elected leader is kept.
         self._first_leader = self._wait_for_leader()
         self._start_clients()
@@ -96,6 +103,7 @@ class Trial:
         idle_before, began = _idle_seconds(), time.monotonic()
         time.sleep(WARM_UP_SECONDS)
         leader = self._wait_for_leader()
+        operation = self._begin_operation(leader)
         fault_began = time.time()
         self._impose_fault(leader)
         time.sleep(RECOVERY_SECONDS)
@@ -106,6 +114,8 @@ class Trial:
         self._clients.popen.stdin.close()
         figures = self._clients.popen.stdout.readline()
         self._clients.finish(60)
+        if operation:
+            operation.result()
         for member in self._members:
             member.process.check_running()
         # Only the figures are judged. The rest helps to explain them.
@@ -116,6 +126,21 @@ class Trial:
             "leader_after": getattr(self._agreed_leader(), "name", None),
             "idle_cores": round(idle_cores, 2),
         }
+
+    def _start_member(self, member):
+        self._sandbox.enter_context(member.start(stdin=subprocess.PIPE, bufsize=0).popen.stdin)
+
+    def _begin_operation(self, leader):
+        """Prepares the cell's operation, if it has one, and returns the future of its run."""
+        if not (operation := operations.OPERATIONS.get(self._cell.operation)):
+            return None
+        followers = [member for member in self._members if member is not leader]
+        site = operations.Site(self._network, leader, followers, self._spare, self._start_member)
+        operation.prepare(site)
+        if kbit_per_s := operation.kbit_per_s:
+            self._links = dict.fromkeys(self._links, HEALTHY_LINK | {"kbit_per_s": kbit_per_s})
+            self._set_links()
+        return self._sandbox.enter_context(ThreadPoolExecutor(1)).submit(operation.run, site)
 
     def _start_clients(self):
         flags = ["-bulk-writer", self._first_leader.address] if self._weakness.bulk_writer else []
@@ -160,9 +185,11 @@ class Trial:
             "all": self._members,
             "link": [leader, *followers[:1]],
         }[self._cell.target]
-        impose = {"disk": self._slow_disks, "cpu": self._slow_cpus}.get(
-            self._cell.kind, self._bad_links
-        )
+        impose = {
+            "none": lambda _, seconds: time.sleep(seconds),
+            "disk": self._slow_disks,
+            "cpu": self._slow_cpus,
+        }.get(self._cell.kind, self._bad_links)
         for phase, seconds in enumerate(TIMINGS[self._cell.timing]):
             if phase % 2 == 0:
                 impose(targets, seconds * self._weakness.stretch)

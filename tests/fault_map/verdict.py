@@ -6,25 +6,16 @@ The first part of a name is the group of clients.
 
 from dataclasses import dataclass
 
-# The figures of sessions. A wait for a lock ends with its session.
-SESSIONS = ("lost_sessions", "ended_waits")
 WRITES = ("writes_percent", "writes_gap_s")
 
-# The cells in which Tenure may be worse, each with the reason and the figures that it covers. etcd
-# renews leases in its leader's memory, and Tenure acknowledges a renewal only when it is in the log
-# of a quorum. Tenure also keeps its leader during one large put. etcd usually loses that put,
-# and so has nothing for the other writes to wait for.
+# The cells in which Tenure may be worse, each with the reason and the figures that it covers.
+# Tenure keeps its leader during one large put. etcd usually loses that put, and so has nothing for
+# the other writes to wait for.
 EXCEPTIONS = {
     "3/bandwidth/mild/all/lasting/large-put": (
-        "renewals and writes wait for 8 s behind one put, which etcd does not commit",
-        SESSIONS + WRITES,
+        "writes wait for 8 s behind one put, which etcd does not commit",
+        WRITES,
     ),
-    "3/bandwidth/severe/all/lasting": (
-        "renewals wait behind entries that TCP has to send again",
-        SESSIONS,
-    ),
-    "3/bandwidth/severe/leader/lasting": ("renewals wait behind the leader's backlog", SESSIONS),
-    "3/mtu/mild/followers/lasting": ("renewals wait behind puts that reach no follower", SESSIONS),
 }
 
 # The largest difference in each figure that does not count.

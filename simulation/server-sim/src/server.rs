@@ -462,8 +462,9 @@ impl Server {
     pub(crate) fn new_process(&self) -> Config {
         let own = |port| vec![url(self.index, port)];
         let is_neighbour = self.index > self.plan.members;
-        // A read replica on the spare machine must list itself too.
-        let own_end = if self.is_read_replica.get() { self.index + 1 } else { 0 };
+        // A member on the spare machine must list itself too.
+        let is_added = self.is_read_replica.get() || self.join_existing.get();
+        let own_end = if is_added { self.index + 1 } else { 0 };
         let founders = if is_neighbour {
             self.index..self.index + 1
         } else {

@@ -24,3 +24,12 @@ fn a_follower_that_stands_still_loses_only_its_own_clients() {
     assert!(one_endpoint.longest_gap.as_secs() >= 19, "{one_endpoint}");
     assert_eq!(one_endpoint.lost_sessions, 1);
 }
+
+#[test]
+fn no_session_is_lost_while_the_only_live_follower_receives_a_snapshot() {
+    let comparison = run("3/cpu/standstill/follower/lasting/snapshot");
+    let [all_endpoints, _] = comparison.defaults[0].groups;
+    assert!(all_endpoints.writes_percent < 70, "nothing commits for long: {all_endpoints}");
+    // A client's stream stays at the member that stands still.
+    assert!(all_endpoints.lost_sessions <= 1, "{all_endpoints}");
+}

@@ -5,9 +5,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tenure_runtime::simulation::SimulatedWorld;
+use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::load::Traffic;
+use super::operation::Operation;
 use crate::cluster::Cluster;
 use crate::faults;
 use crate::faults::impairment::{self, Impairment, Kind, LinkImpairment, Severity, Target};
@@ -18,15 +20,15 @@ const WARM_UP: Duration = Duration::from_secs(3);
 const PLACEMENT_WARM_UP: Duration = Duration::from_secs(8);
 const RECOVERY: Duration = Duration::from_secs(8);
 
-/// One fault in one cluster. Its name is `size/kind/severity/target/timing[/weakness]`.
+/// One fault in one cluster. Its name is `size/kind/severity/target/timing`, followed by its
+/// weakness or operation. An operation without a fault is `size/none/operation`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cell {
     pub(super) members: usize,
-    kind: Kind,
-    severity: Severity,
-    target: Target,
+    fault: Option<(Kind, Severity, Target)>,
     timing: Timing,
     weakness: Option<Weakness>,
+    pub(super) operation: Option<Operation>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,7 +53,8 @@ enum Weakness {
 
 impl Cell {
     /// Returns the cells of the map. To keep it short, a weakness and five members are combined
-    /// only with lasting faults, and not with each other, unless `is_exhaustive` is set.
+    /// only with lasting faults, and not with each other, and an operation only with the standstill
+    /// of one member, unless `is_exhaustive` is set.
     pub fn all(is_exhaustive: bool) -> Vec<Cell> {
         let mut cells = Vec::new();
         for members in [1, 3, 5] {
@@ -72,12 +75,21 @@ impl Cell {
         // Leader placement prefers the followers for their latency, but they cannot carry the load.
         cells.push(Cell {
             members: 3,
-            kind: Kind::Delay,
-            severity: Severity::Mild,
-            target: Target::Leader,
+            fault: Some((Kind::Delay, Severity::Mild, Target::Leader)),
             timing: Timing::Minute,
             weakness: Some(Weakness::LargePuts),
+            operation: None,
         });
+        let mut beside = Cell::all_faults(3, Timing::Lasting, None);
+        beside.retain(|cell| {
+            use Target::{Follower, Leader};
+            is_exhaustive
+                || matches!(cell.fault, Some((_, Severity::Standstill, Leader | Follower)))
+        });
+        beside.insert(0, Cell { fault: None, ..beside[0] });
+        for operation in Operation::ALL.map(Some) {
+            cells.extend(beside.iter().map(|&cell| Cell { operation, ..cell }));
+        }
         cells
     }
 
@@ -85,7 +97,10 @@ impl Cell {
         let mut cells = Vec::new();
         for kind in Kind::ALL {
             for severity in Severity::ALL {
-                let cell = |&target| Cell { members, kind, severity, target, timing, weakness };
+                let cell = |&target| {
+                    let fault = Some((kind, severity, target));
+                    Cell { members, fault, timing, weakness, operation: None }
+                };
                 cells.extend(kind.targets(members).iter().map(cell));
             }
         }
@@ -102,7 +117,7 @@ impl Cell {
 
     /// Plays the warm-up, the fault and the recovery. The first of `servers` is the leader at the
     /// start. The fault's targets are chosen after the warm-up, and do not follow leadership.
-    pub(super) async fn play(self, cluster: &Cluster, servers: &[Rc<Server>]) {
+    pub(super) async fn play(self, cluster: &Rc<Cluster>, servers: &[Rc<Server>]) {
         let world = &cluster.simulation;
         let (times, seconds) = match self.timing {
             Timing::Moment => (1, 5),
@@ -119,16 +134,30 @@ impl Cell {
         let mut ranked = servers.to_vec();
         ranked.rotate_left(1);
         ranked.sort_by_key(|server| server.index != leader.index);
+        if let Some(operation) = self.operation {
+            operation.prepare(cluster, &ranked[self.members - 1]).await;
+            self.limit_links(world, servers);
+            spawn_local(operation.run(cluster.clone(), ranked.clone()));
+        }
         for time in 0..times {
             if time > 0 {
                 sleep(duration).await;
             }
-            Impairment::new(self.kind, self.severity).impose(world, &ranked, self.target);
+            if let Some((kind, severity, target)) = self.fault {
+                Impairment::new(kind, severity).impose(world, &ranked, target);
+            }
             sleep(duration).await;
             tracing::info!("fault: ends");
             self.leave_only_weakness(world, servers);
+            self.limit_links(world, servers);
         }
         sleep(RECOVERY).await;
+    }
+
+    fn limit_links(self, world: &SimulatedWorld, servers: &[Rc<Server>]) {
+        if let Some(limit) = self.operation.and_then(Operation::kbit_per_s) {
+            Impairment::Link(LinkImpairment::KbitPerS(limit)).impose(world, servers, Target::All);
+        }
     }
 
     fn leave_only_weakness(self, world: &SimulatedWorld, servers: &[Rc<Server>]) {
@@ -152,8 +181,12 @@ impl Cell {
 
 impl fmt::Display for Cell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Cell { members, kind, severity, target, timing, weakness } = self;
-        let name = format!("{members}/{kind:?}/{severity:?}/{target:?}/{timing:?}").to_lowercase();
+        let Cell { members, fault, timing, weakness, operation } = self;
+        let fault = fault.map_or("none".to_owned(), |(kind, severity, target)| {
+            format!("{kind:?}/{severity:?}/{target:?}/{timing:?}")
+        });
+        let operation = operation.map(|it| format!("/{it:?}")).unwrap_or_default();
+        let name = format!("{members}/{fault}{operation}").to_lowercase();
         let suffix = match weakness {
             None => "",
             Some(Weakness::ThinFollowers) => "/thin-followers",

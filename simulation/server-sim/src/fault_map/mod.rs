@@ -1,15 +1,16 @@
-//! The fault map: single faults, enumerated, and judged only by what clients see.
+//! The fault map: single faults and operations, enumerated, and judged only by what clients see.
 //!
 //! Each [`Cell`] runs on two fresh clusters: one with the default flags, and a control without the
 //! adaptive mechanisms. No mechanism may leave clients worse off than they are without it.
 //!
 //! The modules, from the bottom up, are `verdict` (figures and their comparison), `channel` (gRPC
-//! as etcd's Go client speaks it), `client`, `load` and `cell`.
+//! as etcd's Go client speaks it), `client`, `load`, `operation` and `cell`.
 
 mod cell;
 mod channel;
 mod client;
 mod load;
+mod operation;
 mod verdict;
 
 use std::ops::Range;
@@ -25,6 +26,7 @@ use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::faults;
 use crate::plan::Plan;
 use crate::run::simulate;
+use crate::server::Server;
 
 /// The memory of each machine: enough that no limit derived from it affects the load.
 const MEMORY_BYTES: u64 = 1 << 30;
@@ -55,7 +57,8 @@ pub fn compare(cell: Cell, seeds: Range<u64>) -> Result<Comparison, Violation> {
 fn run(cell: Cell, seed: u64, is_control: bool) -> Result<Figures, Violation> {
     let side = if is_control { "the control" } else { "the defaults" };
     tracing::info!("map: {cell} with seed {seed} and {side}");
-    let plan = Plan::empty(seed, cell.members);
+    let mut plan = Plan::empty(seed, cell.members);
+    cell.operation.inspect(|it| it.adjust(&mut plan));
     let (outcome, figures) = simulate(&plan, None, |cluster| script(cluster, cell, is_control));
     if let Some(mut violation) = outcome.violation {
         violation.what = format!("{} (seed {seed}, {side})", violation.what);
@@ -67,11 +70,12 @@ fn run(cell: Cell, seed: u64, is_control: bool) -> Result<Figures, Violation> {
 }
 
 async fn script(cluster: Rc<Cluster>, cell: Cell, is_control: bool) -> Figures {
-    for server in &cluster.servers {
+    for server in cluster.servers.iter().chain([&cluster.spare]) {
         server.is_plain.set(is_control);
         server.memory_bytes.store(MEMORY_BYTES, Ordering::Relaxed);
-        server.start();
+        cell.operation.inspect(|it| it.configure(&cluster, server));
     }
+    cluster.servers.iter().for_each(Server::start);
     cluster.settle().await;
     let start = cluster.retry(async |_| {
         // The roles follow the election, because move-leader would suspend leader placement.

@@ -178,7 +178,7 @@ fn partition(cluster: &Cluster, one: &[Rc<Server>], other: &[Rc<Server>]) {
 }
 
 /// Removes the member at a server's address from the cluster.
-async fn remove(cluster: &Cluster, server: &Server) {
+pub(crate) async fn remove(cluster: &Cluster, server: &Server) {
     tracing::info!("operator: removes {}", server.name());
     server.is_healthy.set(false);
     let peer_url = url(server.index, PEER_PORT).to_string();
@@ -209,7 +209,7 @@ async fn announce(cluster: &Cluster, server: &Server) {
 }
 
 /// Adds a server as a new member, and starts it with an empty directory.
-async fn add(cluster: &Cluster, server: &Rc<Server>) {
+pub(crate) async fn add(cluster: &Cluster, server: &Rc<Server>) {
     server.stop().await;
     server.replace_data(None);
     announce(cluster, server).await;
