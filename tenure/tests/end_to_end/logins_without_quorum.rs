@@ -51,6 +51,11 @@ async fn a_login_without_a_quorum_only_reads_that_member() {
     sleep(Duration::from_secs(10)).await;
     let afterwards = kv.range(with(&root, get("b", "", true))).await;
     assert_eq!(refused(afterwards), ApiError::InvalidAuthToken);
-    let root = retried(|| sign_in(port, "root", "root's")).await.expect("an ordinary token");
-    kv.put(with(&root, put("b"))).await.expect("a put");
+    let ordinary = retried(|| sign_in(port, "root", "root's")).await.expect("an ordinary token");
+    kv.put(with(&ordinary, put("b"))).await.expect("a put");
+
+    cluster.members[2].kill();
+    sleep(Duration::from_secs(8)).await;
+    let in_next_outage = kv.range(with(&root, get("b", "", true))).await;
+    assert_eq!(refused(in_next_outage), ApiError::InvalidAuthToken);
 }

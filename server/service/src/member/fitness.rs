@@ -57,6 +57,8 @@ struct State {
     condition: Condition,
     /// The time since which the condition has been `Slow` or worse.
     impaired_since: Option<Instant>,
+    /// The number of times that the condition has become `Leaderless`.
+    outages: u64,
 }
 
 /// The judge of whether this member can serve requests that need a leader. Cheap to clone.
@@ -76,7 +78,7 @@ impl Fitness {
         election_timeout: Duration,
         draining: Draining,
     ) -> (Fitness, impl Future<Output = ()>) {
-        let start = State { condition: Condition::Starting, impaired_since: None };
+        let start = State { condition: Condition::Starting, impaired_since: None, outages: 0 };
         let (sender, state) = watch::channel(start);
         let task = judge(leadership.clone(), catch_up, election_timeout, sender, draining);
         (Fitness { leadership, state, draining }, task)
@@ -143,6 +145,13 @@ impl Fitness {
     /// the streams that require a leader.
     pub async fn leader_lost(&self) {
         self.wait_for(|condition| condition == Condition::Leaderless).await;
+    }
+
+    /// The number of the outage in which the member has [lost its leader](Self::leader_lost), or
+    /// `None` if it has not.
+    pub(crate) fn outage(&self) -> Option<u64> {
+        let State { condition, outages, .. } = *self.state.borrow();
+        (condition == Condition::Leaderless).then_some(outages)
     }
 
     /// Holds a request while it is open whether the member can serve it. Fails if the member would
@@ -235,7 +244,8 @@ fn publish(state: &watch::Sender<State>, condition: Condition, draining: Drainin
     }
     let since = before.impaired_since.unwrap_or_else(Instant::now);
     let impaired_since = (condition >= Condition::Slow).then_some(since);
-    state.send_replace(State { condition, impaired_since });
+    let outages = before.outages + u64::from(condition == Condition::Leaderless);
+    state.send_replace(State { condition, impaired_since, outages });
     match condition {
         _ if draining == Draining::Off => {}
         Condition::Leaderless => tracing::warn!("no leader; sending clients to other members"),

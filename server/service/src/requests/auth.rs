@@ -75,7 +75,9 @@ impl Service {
             read = self.read() => read,
         };
         let state = match read {
-            Err(_) if !self.knows_leader() => return self.log_in_locally(name, password).await,
+            Err(_) if self.fitness().outage().is_some() => {
+                return self.log_in_locally(name, password).await;
+            }
             read => read?.state,
         };
         if !state.users().is_enabled() {
