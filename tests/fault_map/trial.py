@@ -111,11 +111,11 @@ class Trial:
         # The clients now check which watches and waits are alive, which a backlog would only delay.
         self._links = dict.fromkeys(self._links, HEALTHY_LINK)
         self._set_links()
+        if operation:
+            operation.result()
         self._clients.popen.stdin.close()
         figures = self._clients.popen.stdout.readline()
         self._clients.finish(60)
-        if operation:
-            operation.result()
         for member in self._members:
             member.process.check_running()
         # Only the figures are judged. The rest helps to explain them.

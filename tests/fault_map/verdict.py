@@ -6,12 +6,17 @@ The first part of a name is the group of clients.
 
 from dataclasses import dataclass
 
+# The figures of sessions. A wait for a lock ends with its session.
+SESSIONS = ("lost_sessions", "ended_waits")
 WRITES = ("writes_percent", "writes_gap_s")
 
 # The cells in which Tenure may be worse, each with the reason and the figures that it covers.
 # Tenure keeps its leader during one large put. etcd usually loses that put, and so has nothing for
-# the other writes to wait for.
+# the other writes to wait for. A renewal that is not committed promises 3 s, and on etcd the whole
+# TTL, which matters where a response takes seconds.
 EXCEPTIONS = {
+    "3/bandwidth/severe/all/lasting": ("a round trip outlasts the grace period", SESSIONS),
+    "3/bandwidth/severe/leader/lasting": ("a round trip outlasts the grace period", SESSIONS),
     "3/bandwidth/mild/all/lasting/large-put": (
         "writes wait for 8 s behind one put, which etcd does not commit",
         WRITES,
