@@ -71,9 +71,13 @@ extern crate self as tenure_console;
 mod lab;
 #[path = \"../../client/console/src/local_page.rs\"]
 mod local_page;
+#[path = \"../../client/ctl/src/quote.rs\"]
+mod quote;
 mod sim;
 #[path = \"../../client/ctl/src/stdout.rs\"]
 mod stdout;
+#[path = \"../../client/ctl/src/terminal.rs\"]
+mod terminal;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
