@@ -30,8 +30,18 @@ const OVERDUE_US: u64 = 500_000;
 /// Minimum time between two extensions. They share their connections with heartbeats.
 const EXTENSION_INTERVAL_US: u64 = 100_000;
 
-// Clients renew after a third of the reported TTL, and the Go client up to half a second later.
-const _: () = assert!(GRACE_US / 3 + 500_000 + OVERDUE_US + EXTENSION_INTERVAL_US < GRACE_US);
+const SECOND_US: u64 = 1_000_000;
+
+const _: () = assert!(lasts_until_next_response(
+    (GRACE_US / SECOND_US).cast_signed(),
+    OVERDUE_US + EXTENSION_INTERVAL_US
+));
+
+/// Whether a client that is told this TTL can renew again in time, if that takes `delay_us`.
+/// Clients renew after a third of the TTL, and the Go client up to half a second later.
+const fn lasts_until_next_response(ttl_s: i64, delay_us: u64) -> bool {
+    ttl_s.unsigned_abs() * SECOND_US * 2 / 3 > SECOND_US / 2 + delay_us
+}
 
 /// A member's pending lease renewals. Each renewal has a `W`, which identifies the request that
 /// waits for it.
@@ -221,10 +231,12 @@ impl<W> Renewals<W> {
         revision: i64,
         time_us: u64,
     ) -> Vec<(W, Result<KeptAlive, Failure>)> {
-        let later_us = time_us.saturating_add(now.since_us(batch.began));
+        let round_trip_us = now.since_us(batch.began);
         self.resolve(batch, |position| {
             let ttl_s = promise::ttl_s(promise, position)?;
-            Some(Ok(KeptAlive { ttl_s, revision, time_us }.at(later_us)))
+            let kept = KeptAlive { ttl_s, revision, time_us }.at(time_us + round_trip_us / 2);
+            // A renewal that goes on waiting may still get the whole TTL from its entry.
+            (ttl_s == 0 || lasts_until_next_response(kept.ttl_s, round_trip_us)).then_some(Ok(kept))
         })
     }
 

@@ -106,12 +106,14 @@ fn an_overdue_renewal_gets_the_promise_or_else_the_result_of_its_entry() {
     let kept = |ttl_s| Ok(KeptAlive { ttl_s, revision: 3, time_us: 9 });
     let a_second_later = Time(OVERDUE_US + 1_000_000);
     assert_eq!(
-        renewals.on_promise(a_second_later, &extended, &promise_of(&[u32::MAX, 3, 0]), 3, 9),
-        [('b', kept(2)), ('c', kept(0))]
+        renewals.on_promise(a_second_later, &extended, &promise_of(&[u32::MAX, 6, 0]), 3, 9),
+        [('b', kept(5)), ('c', kept(0))]
     );
+    let too_short = renewals.on_promise(a_second_later, &extended, &promise_of(&[3; 3]), 3, 9);
+    assert_eq!(too_short, [], "it would run out before the next response");
     assert!(renewals.begin(a_second_later).is_none(), "the leader has appended that renewal");
     assert_eq!(renewals.begin_extension(a_second_later).unwrap().proposal(), renew(&[5]));
     assert_eq!(renewals.finish(&proposed, Err(Failure::TimedOut)), [('a', Err(Failure::TimedOut))]);
-    assert_eq!(renewals.on_promise(a_second_later, &extended, &promise_of(&[3; 3]), 3, 9), []);
+    assert_eq!(renewals.on_promise(a_second_later, &extended, &promise_of(&[9; 3]), 3, 9), []);
     assert_eq!(renewals.next_deadline(), Time::NEVER);
 }
