@@ -14,12 +14,12 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             200,
-            "A client takes a lease of 2 s, and a lock with it. It never renews. The clocks of n2 \
+            "A client takes a lease of 5 s, and a lock with it. It never renews. The clocks of n2 \
              and n3 run slow.",
         ),
         (
             1200,
-            "The leader dies, half-way through the lease. Its entries and heartbeats have carried \
+            "The leader dies, a second into the lease. Its entries and heartbeats have carried \
              its time to the others.",
         ),
         (
@@ -27,23 +27,23 @@ pub(super) const SCENE: Scene = Scene {
             "The new leader goes on from the latest time that it has heard. What its own clock \
              shows does not matter, only how fast it runs.",
         ),
-        (2150, "Just before the two seconds are over, the client still has the lock."),
+        (5150, "Just before the five seconds are over, the client still has the lock."),
         (
-            2760,
-            "The lease ends: late by the election and by the slow clock, but long before two more \
-             seconds have passed.",
+            6560,
+            "The lease ends: late by the election and by the slow clock, but before five more \
+             seconds have passed. One with less than 3 s left would have got that long.",
         ),
     ],
-    settings: Settings { length: 3_100, ..Settings::USUAL },
-    script: "20 timeout n1, 100 drift n2 90, 100 drift n3 80, 200 lease n2 1 2, 300 claim n2 1, \
-             1200 crash n1, 2150 look n2 1, 2950 renew n2 1",
+    settings: Settings { length: 6_900, ..Settings::USUAL },
+    script: "20 timeout n1, 100 drift n2 90, 100 drift n3 80, 200 lease n2 1 5, 300 claim n2 1, \
+             1200 crash n1, 5150 look n2 1, 6750 renew n2 1",
     facts,
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new("Another member led by then", run.told("leads term 2").is_some()),
-        Fact::new("The lease lasted for its two seconds", run.told("mine? → yes").is_some()),
+        Fact::new("The lease lasted for its five seconds", run.told("mine? → yes").is_some()),
         Fact::new(
             "It did not begin again with the new leader",
             run.told("renew → it has ended").is_some(),
