@@ -4,6 +4,7 @@ Each begins with the fault. Where it concerns one follower, that is not the foll
 """
 
 import base64
+import contextlib
 import os
 import shutil
 from collections.abc import Callable
@@ -93,7 +94,7 @@ def _repeat(what: str, step: Callable[[], object]) -> None:
 
 
 def _restart(site: Site) -> None:
-    site.subject.process.stop()
+    site.subject.stop()
     site.start(site.subject)
 
 
@@ -101,7 +102,7 @@ def _restart_all(site: Site) -> None:
     """Restarts the members as in an upgrade: the next one only when all are healthy."""
     members = [*reversed(site.followers), site.leader]
     for member in members:
-        member.process.stop()
+        member.stop()
         site.start(member)
         for other in members:
             other.wait_healthy(seconds=PATIENCE_SECONDS)
@@ -113,7 +114,7 @@ def _load(site: Site) -> None:
 
 
 def _leave_behind(site: Site) -> None:
-    site.subject.process.stop()
+    site.subject.stop()
     _load(site)
     for _ in range(100):
         _put(site.leader, "data", 1, 1)
@@ -148,7 +149,9 @@ def _replace(site: Site) -> None:
         return [site.leader.ctl("member", "remove", it) for it in ids]
 
     _repeat("the member is removed", remove)
-    member.process.kill()
+    # A removed member may have exited already.
+    with contextlib.suppress(AssertionError):
+        member.kill()
     shutil.rmtree(member.data_dir)
     _join(site, member)
 

@@ -93,7 +93,7 @@ async fn keep_alives_are_served_while_the_disks_of_a_quorum_stall() {
     attach(&client, "leased", lease).await;
     let stall = |is_stalled| {
         for port in followers {
-            crate::in_process::machine(port).set_disk_stalled(is_stalled);
+            crate::in_process::machine(port).1.set_disk_stalled(is_stalled);
         }
     };
     let mut stream = KeepAlive::open(followers[0]).await.expect("a stream");

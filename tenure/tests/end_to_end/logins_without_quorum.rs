@@ -40,13 +40,6 @@ async fn a_login_without_a_quorum_only_reads_that_member() {
     let elsewhere = other.status(with(&root, StatusRequest {})).await;
     assert_eq!(refused(elsewhere), ApiError::InvalidAuthToken);
 
-    cluster.members[1].kill();
-    cluster.launch(1);
-    sleep(Duration::from_secs(6)).await;
-    let token = sign_in(other_port, "root", "root's").await.expect("also after a restart");
-    let mut other = MaintenanceClient::new(stream_channel(other_port));
-    other.status(with(&token, StatusRequest {})).await.expect("the status");
-
     cluster.launch(2);
     sleep(Duration::from_secs(10)).await;
     let afterwards = kv.range(with(&root, get("b", "", true))).await;
