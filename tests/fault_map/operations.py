@@ -14,6 +14,7 @@ from pathlib import Path
 
 import requests
 
+from tests.harness.processes import ProcessExited
 from tests.harness.waiting import eventually
 from tests.networks.network import Machine
 from tests.networks.routed import RoutedNetwork
@@ -150,7 +151,7 @@ def _replace(site: Site) -> None:
 
     _repeat("the member is removed", remove)
     # A removed member may have exited already.
-    with contextlib.suppress(AssertionError):
+    with contextlib.suppress(ProcessExited):
         member.kill()
     shutil.rmtree(member.data_dir)
     _join(site, member)
