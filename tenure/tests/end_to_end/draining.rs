@@ -180,21 +180,24 @@ async fn a_restarted_member_soon_refuses_a_client_that_does_not_wait_for_the_han
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_restarted_member_without_peers_lets_no_call_wait() {
+async fn a_restarted_member_without_peers_sends_the_go_client_away() {
     let (mut cluster, port) = draining(|_| ()).await;
     cluster.members[0].kill();
     cluster.launch(0);
     sleep(Duration::from_secs(5)).await;
     let go = [("user-agent", "grpc-go/1"), ("client-api-version", "3.7"), ("hasleader", "true")];
     let put = framed(&PutRequest { key: "k".into(), ..PutRequest::default() });
-    for (headers, expected) in [(&go[..], "there is no connection available"), (&[], NO_LEADER)] {
-        let began = Instant::now();
+    let put_as = async |headers: &[(&str, &str)]| {
         let response =
             call(&connect(port).await, PUT, headers, put.clone()).await.expect("no reset");
-        assert_eq!(
-            Status::from_header_map(response.headers()).expect("a status").message(),
-            expected
-        );
-        assert!(began.elapsed() < Duration::from_secs(1));
-    }
+        Status::from_header_map(response.headers()).map(|status| status.message().to_owned())
+    };
+    let began = Instant::now();
+    assert_eq!(put_as(&go).await.as_deref(), Some("there is no connection available"));
+    assert!(began.elapsed() < Duration::from_secs(1));
+    let restart = async {
+        sleep(Duration::from_secs(2)).await;
+        cluster.launch(1);
+    };
+    assert_eq!(tokio::join!(put_as(&[]), restart).0, None, "another client waits, and is served");
 }

@@ -81,8 +81,8 @@ impl Refusal {
         if !fitness.may_drain_soon() {
             return None;
         }
-        // etcd accepts no connection until it has joined, so none of its clients waits at such a
-        // member, or learns from it that there is no leader.
+        // etcd accepts no connection until it has joined, so no client learns from such a member
+        // that there is no leader.
         let has_served = service.knows_users();
         let form = if has_served && requires_leader(headers) {
             Form::Plain
@@ -91,11 +91,11 @@ impl Refusal {
         };
         // Other clients give up after a few refusals, sooner than they would on etcd.
         let is_retried = form == Form::RetriedByGo || user_agent(headers).starts_with(OWN_CLIENTS);
-        let is_harmless = is_retried && !is_leader_stream(path);
+        let is_harmless = is_retried && !(has_served && is_leader_stream(path));
         let deadline = call_timeout(headers).and_then(|it| Instant::now().checked_add(it));
         let max_delay = if is_key_write(path) { WRITE_REFUSAL_DELAY } else { MAX_REFUSAL_DELAY };
         let refusal = Refusal { form, deadline, max_delay };
-        (is_harmless || !has_served || fitness.draining() == Draining::All).then_some(refusal)
+        (is_harmless || fitness.draining() == Draining::All).then_some(refusal)
     }
 
     /// The time that is left until the call's deadline.
