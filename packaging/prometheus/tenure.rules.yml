@@ -1,6 +1,5 @@
-# Prometheus alerts for a scrape job named `tenure`. The text of each alert says what to do, and
-# docs/operate/troubleshooting.md has details. `tests/etcd/test_metrics.py` checks this file, and
-# runs the tests in `tenure.test.yml`.
+# Prometheus alerts for a scrape job named `tenure`. The text of each alert says what to do.
+# `tests/etcd/test_metrics.py` checks this file, and runs the tests in `tenure.test.yml`.
 groups:
   - name: tenure
     rules:
