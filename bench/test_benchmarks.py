@@ -32,6 +32,7 @@ CASES = [
         "database --rounds=1 --updates=25000 --mib=8",
         ["Tenure, 8 MiB", "dragonboat, 8 MiB"],
     ),
+    case("deployed", f"deployed {SHORT}", [*BOTH, "ratio"], "--only=requests"),
     case("failover", "failover --rounds=1", ["tenure", "etcd"]),
     case("groups", "groups --rounds=1", ["Tenure", "dragonboat"], "--groups=10"),
     case("growth", "growth", ["puts /s", "CPU of all members, µs a put"], f"{SHORT} --keys=1000"),

@@ -96,7 +96,10 @@ def measure_kubernetes(create, seconds, sandbox, system):
 
 
 def measure_state(create, sandbox, system):
-    cluster = create(sandbox, system).start()
+    return measure_state_of(create(sandbox, system).start())
+
+
+def measure_state_of(cluster):
     # The second version of each key gives the compaction something to remove. Transactions would
     # be faster, but would inflate the last 5,000 log entries, which etcd keeps in memory.
     for _ in range(2):
