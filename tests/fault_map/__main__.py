@@ -117,6 +117,9 @@ class Runner:
                     if not repeats:
                         left = len(+unfinished)
                         print(f"[{left:3} left] {self.describe(cell)}", file=sys.stderr)
+            # An idle worker can miss the signal with which the pool would terminate it.
+            pool.close()
+            pool.join()
 
     def comparison(self, cell):
         tenure, etcd = (self.runs[cell.name, system] for system in SYSTEMS)
