@@ -11,9 +11,9 @@ use futures_util::stream::FuturesUnordered;
 use tenure_connection::retry;
 use tonic::Status;
 
-use super::{Connection, RETRY_PAUSE, connect, describe, exit_code, sign_in, unreachable_message};
+use super::{Connection, RETRY_PAUSE, connect, describe, exit_code, sign_in, unavailable};
+use crate::Failure;
 use crate::options::Options;
-use crate::{Failure, exit};
 
 /// The time after which the next attempt starts, although the earlier ones have not ended.
 const HEDGE_DELAY: Duration = Duration::from_millis(500);
@@ -124,8 +124,9 @@ async fn attempt<T>(
 }
 
 fn unreachable(misses: Vec<Miss>) -> Failure {
+    let was_reached = misses.iter().any(|miss| miss.was_reached);
     let texts: Vec<String> = misses.into_iter().map(|miss| miss.text).collect();
-    Failure::new(exit::ERROR, unreachable_message(&texts))
+    unavailable(&texts, was_reached)
 }
 
 #[cfg(test)]

@@ -91,12 +91,14 @@ pub(crate) async fn request<T>(
 async fn try_endpoints(options: &Options, kind: Kind, call: &Call<'_>) -> Result<(), Failure> {
     let mut refusal = None;
     let mut failures = Vec::new();
+    let mut was_reached = false;
     for endpoint in options.endpoints()? {
         match connect(options, endpoint).await {
             Err(reason) => failures.push(format!("{endpoint}: {reason}")),
             Ok(channel) => match ask(options, channel, call).await {
                 Ok(()) => return Ok(()),
                 Err(status) if kind == Kind::Read && status.code() == Code::Unavailable => {
+                    was_reached |= !retry::is_connection_error(&status);
                     failures.push(format!("{endpoint}: {}", describe(&status)));
                 }
                 Err(status)
@@ -108,7 +110,7 @@ async fn try_endpoints(options: &Options, kind: Kind, call: &Call<'_>) -> Result
             },
         }
     }
-    Err(refusal.unwrap_or_else(|| Failure::new(exit::ERROR, unreachable_message(&failures))))
+    Err(refusal.unwrap_or_else(|| unavailable(&failures, was_reached)))
 }
 
 /// Makes a call without a timeout, and retries it on one endpoint after another for as long as they
@@ -133,7 +135,7 @@ pub(crate) async fn retry_while_unavailable<T>(
             }
         }
         if !was_reached {
-            return Err(Failure::new(exit::ERROR, unreachable_message(&failures)));
+            return Err(unavailable(&failures, false));
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
@@ -220,14 +222,20 @@ fn root_cause(error: &dyn Error) -> String {
     cause.to_string()
 }
 
-fn unreachable_message(failures: &[String]) -> String {
+/// Returns the failure of a request that no endpoint has served.
+fn unavailable(failures: &[String], was_reached: bool) -> Failure {
     let lines = failures.join("\n  ");
-    format!(
-        "no endpoint answers\n  {lines}\n\
-         Is a member running there? --endpoints or TENURE_ENDPOINTS selects other endpoints.\n\
-         `tenure dev` starts three members on this machine; by default, the first one listens on \
-         127.0.0.1:{DEV_PORT}."
-    )
+    let message = if was_reached {
+        format!("no endpoint can serve the request\n  {lines}")
+    } else {
+        format!(
+            "no endpoint answers\n  {lines}\n\
+             Is a member running there? --endpoints or TENURE_ENDPOINTS selects other endpoints.\n\
+             `tenure dev` starts three members on this machine; by default, the first one listens \
+             on 127.0.0.1:{DEV_PORT}."
+        )
+    };
+    Failure::new(exit::ERROR, message)
 }
 
 /// Formats a status as etcdctl does, followed by the reason if the server gave one.
