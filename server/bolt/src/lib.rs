@@ -27,7 +27,7 @@ mod reading;
 mod writing;
 
 pub use reading::{BoltError, Source, len_bytes, read, read_all, read_with_offsets};
-pub use writing::{Bucket, File, Pairs};
+pub use writing::{Bucket, File, Put};
 
 const PAGE_BYTES: usize = 4096;
 const HEADER_BYTES: usize = 16;

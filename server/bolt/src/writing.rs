@@ -2,6 +2,7 @@
 //! written last, so the trees are laid out twice: the first pass only counts pages.
 
 use std::convert::Infallible;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
@@ -13,16 +14,52 @@ use crate::{
 /// The unit in which a file is written: few enough bytes to stay in the CPU's cache.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// An iterator over key-value pairs, in key order.
-pub type Pairs = Box<dyn Iterator<Item = (Bytes, Bytes)>>;
+/// The receiver of a bucket's pairs, in key order. It takes a key, the length of its value, and a
+/// function that appends the value to a buffer, which it calls only if it needs the value.
+pub type Put<'a> = dyn FnMut(&[u8], usize, &mut dyn FnMut(&mut Vec<u8>)) -> ControlFlow<()> + 'a;
 
 /// A bucket that is to be written.
 pub struct Bucket {
     /// The bucket's name.
     pub name: &'static str,
-    /// Returns the bucket's key-value pairs. It is called once to lay out the file and again to
-    /// write it, and must yield the same keys and value lengths each time.
-    pub pairs: Box<dyn Fn() -> Pairs + Send>,
+    fill: Box<Fill>,
+}
+
+type Fill = dyn Fn(&mut Put<'_>) -> ControlFlow<()> + Send;
+
+impl Bucket {
+    /// Creates a bucket whose pairs `fill` passes to its argument, until that breaks. It is called
+    /// once to lay out the file and again to write it, with the same keys and lengths each time.
+    pub fn filled_by(
+        name: &'static str,
+        fill: impl Fn(&mut Put<'_>) -> ControlFlow<()> + Send + 'static,
+    ) -> Bucket {
+        Bucket { name, fill: Box::new(fill) }
+    }
+
+    /// Creates a bucket whose pairs `pairs` returns in key order, at each call.
+    pub fn new<I: IntoIterator<Item = (Bytes, Bytes)>>(
+        name: &'static str,
+        pairs: impl Fn() -> I + Send + 'static,
+    ) -> Bucket {
+        Bucket::filled_by(name, move |put| {
+            pairs().into_iter().try_for_each(|(key, value)| {
+                put(&key, value.len(), &mut |out| out.extend_from_slice(&value))
+            })
+        })
+    }
+
+    /// Returns copies of the bucket's pairs.
+    pub fn to_pairs(&self) -> Vec<(Bytes, Bytes)> {
+        let mut pairs = Vec::new();
+        let _ = (self.fill)(&mut |key, _, append| {
+            let mut value = Vec::new();
+            append(&mut value);
+            pairs.push((Bytes::copy_from_slice(key), value.into()));
+            ControlFlow::Continue(())
+        });
+        pairs
+    }
 }
 
 /// A file that is to be written.
@@ -37,8 +74,8 @@ impl File {
     /// Lays out a file with these buckets.
     pub fn new(mut buckets: Vec<Bucket>) -> File {
         buckets.sort_unstable_by_key(|bucket| bucket.name);
-        let mut layout =
-            Pages { next: FIRST_PAGES, sink: |_, _, _: &PageBuilder| Ok::<_, Infallible>(()) };
+        let sink = |_, _, _: &PageBuilder| Ok::<_, Infallible>(());
+        let mut layout = Pages { next: FIRST_PAGES, needs_values: false, sink };
         let Ok(root) = layout.buckets(&buckets);
         File { buckets, root, pages: layout.next }
     }
@@ -67,7 +104,7 @@ impl File {
             piece.truncate(length);
             sink(std::mem::replace(&mut piece, next).into())
         };
-        let mut pages = Pages { next: FIRST_PAGES, sink: append };
+        let mut pages = Pages { next: FIRST_PAGES, needs_values: true, sink: append };
         let root = pages.buckets(&self.buckets)?;
         assert!(
             (root, pages.next) == (self.root, self.pages),
@@ -112,21 +149,22 @@ fn begin_page(id: u64, kind: u16, count: usize, length: usize, page: &mut Vec<u8
 /// Assigns consecutive ids to pages, and passes them to a sink in that order.
 struct Pages<S> {
     next: u64,
+    needs_values: bool,
     sink: S,
 }
 
-/// An element of a leaf page, or of a branch page, where only `key` and `child` count.
+/// An element of a leaf page, or of a branch page, where only `key_bytes` and `child` count.
 #[derive(Default)]
 struct Element {
     flags: u32,
-    key: Bytes,
-    value: Bytes,
+    key_bytes: usize,
+    value_bytes: usize,
     child: u64,
 }
 
 impl Element {
     fn bytes(&self) -> usize {
-        ELEMENT_BYTES + self.key.len() + self.value.len()
+        ELEMENT_BYTES + self.key_bytes + self.value_bytes
     }
 }
 
@@ -135,6 +173,8 @@ impl Element {
 struct PageBuilder {
     elements: Vec<Element>,
     element_bytes: usize,
+    /// The key of each element, followed by its value if values are needed.
+    data: Vec<u8>,
 }
 
 impl PageBuilder {
@@ -150,33 +190,35 @@ impl PageBuilder {
         next.bytes() > padding && (self.elements.len() >= 4 || padding <= self.length() / 16)
     }
 
-    fn put(&mut self, element: Element) {
+    fn put(&mut self, element: Element, key: &[u8]) {
         self.element_bytes += element.bytes();
         self.elements.push(element);
+        self.data.extend_from_slice(key);
     }
 
     fn encode(&self, id: u64, kind: u16, page: &mut Vec<u8>) {
         let start = page.len();
         begin_page(id, kind, self.elements.len(), self.length(), page);
         let mut key_offset = start + HEADER_BYTES + self.elements.len() * ELEMENT_BYTES;
-        for Element { flags, key, value, child } in &self.elements {
+        for &Element { flags, key_bytes, value_bytes, child } in &self.elements {
             // The position of the key counts from the element's own header.
             let position = (key_offset - page.len()) as u32;
             let header = if kind == BRANCH {
-                [position, key.len() as u32, *child as u32, (child >> 32) as u32]
+                [position, key_bytes as u32, child as u32, (child >> 32) as u32]
             } else {
-                [*flags, position, key.len() as u32, value.len() as u32]
+                [flags, position, key_bytes as u32, value_bytes as u32]
             };
             page.extend_from_slice(header.map(u32::to_le_bytes).as_flattened());
-            key_offset += key.len() + value.len();
+            key_offset += key_bytes + value_bytes;
         }
-        for Element { key, value, .. } in &self.elements {
-            page.extend_from_slice(key);
-            page.extend_from_slice(value);
-        }
+        page.extend_from_slice(&self.data);
+        assert_eq!(page.len(), key_offset, "each value has the length that was announced");
         page.resize(start + self.length(), 0);
     }
 }
+
+/// The first key and the id of each page on one level of a tree.
+type Level = Vec<(Vec<u8>, u64)>;
 
 impl<E, S: FnMut(u64, u16, &PageBuilder) -> Result<(), E>> Pages<S> {
     /// Writes all buckets, and then the tree of their names. Returns the id of that tree's root
@@ -184,49 +226,68 @@ impl<E, S: FnMut(u64, u16, &PageBuilder) -> Result<(), E>> Pages<S> {
     fn buckets(&mut self, buckets: &[Bucket]) -> Result<u64, E> {
         let mut roots = Vec::new();
         for bucket in buckets {
-            let root = self.tree((bucket.pairs)(), 0)?;
+            let root = self.tree(bucket, 0)?;
             // A bucket's value is its root page and a sequence number, which is unused.
             let value = [root.to_le_bytes(), [0; 8]].concat();
             roots.push((Bytes::from_static(bucket.name.as_bytes()), Bytes::from(value)));
         }
-        self.tree(Box::new(roots.into_iter()), IS_BUCKET)
+        self.tree(&Bucket::new("", move || roots.clone()), IS_BUCKET)
     }
 
     /// Writes a tree bottom-up, and returns the id of its root page.
-    fn tree(&mut self, pairs: Pairs, flags: u32) -> Result<u64, E> {
-        let mut level = Vec::new();
+    fn tree(&mut self, bucket: &Bucket, flags: u32) -> Result<u64, E> {
+        let mut level = self.leaves(bucket, flags)?;
         let mut gathered = PageBuilder::default();
-        for (key, value) in pairs {
-            let element = Element { flags, key, value, child: 0 };
-            if gathered.is_full(&element) {
-                level.push(self.put(LEAF, std::mem::take(&mut gathered))?);
-            }
-            gathered.put(element);
-        }
-        level.push(self.put(LEAF, gathered)?);
         while level.len() > 1 {
             let mut above = Vec::new();
-            let mut gathered = PageBuilder::default();
             for (remaining, (key, child)) in (1..=level.len()).rev().zip(level) {
-                let element = Element { key, child, ..Element::default() };
+                let element = Element { key_bytes: key.len(), child, ..Element::default() };
                 // A branch has at least two children, however long their keys are: otherwise the
                 // levels would not shrink, and bbolt could not rebalance the branch.
                 if gathered.is_full(&element) && gathered.elements.len() >= 2 && remaining >= 2 {
-                    above.push(self.put(BRANCH, std::mem::take(&mut gathered))?);
+                    self.put(BRANCH, &mut gathered, &mut above)?;
                 }
-                gathered.put(element);
+                gathered.put(element, &key);
             }
-            above.push(self.put(BRANCH, gathered)?);
+            self.put(BRANCH, &mut gathered, &mut above)?;
             level = above;
         }
         Ok(level[0].1)
     }
 
-    /// Writes a page, and returns its first key and its id.
-    fn put(&mut self, kind: u16, gathered: PageBuilder) -> Result<(Bytes, u64), E> {
+    fn leaves(&mut self, bucket: &Bucket, flags: u32) -> Result<Level, E> {
+        let mut level = Vec::new();
+        let mut gathered = PageBuilder::default();
+        let mut result = Ok(());
+        let _ = (bucket.fill)(&mut |key, value_bytes, append| {
+            let element = Element { flags, key_bytes: key.len(), value_bytes, child: 0 };
+            if result.is_ok() && gathered.is_full(&element) {
+                result = self.put(LEAF, &mut gathered, &mut level);
+            }
+            if result.is_err() {
+                return ControlFlow::Break(());
+            }
+            gathered.put(element, key);
+            if self.needs_values {
+                append(&mut gathered.data);
+            }
+            ControlFlow::Continue(())
+        });
+        result?;
+        self.put(LEAF, &mut gathered, &mut level)?;
+        Ok(level)
+    }
+
+    /// Writes a page, adds it to `level`, and empties `gathered` for the next one.
+    fn put(&mut self, kind: u16, gathered: &mut PageBuilder, level: &mut Level) -> Result<(), E> {
         let id = self.next;
         self.next += (gathered.length() / PAGE_BYTES) as u64;
-        (self.sink)(id, kind, &gathered)?;
-        Ok((gathered.elements.into_iter().next().unwrap_or_default().key, id))
+        (self.sink)(id, kind, gathered)?;
+        let key_bytes = gathered.elements.first().map_or(0, |first| first.key_bytes);
+        level.push((gathered.data[..key_bytes].to_vec(), id));
+        gathered.elements.clear();
+        gathered.data.clear();
+        gathered.element_bytes = 0;
+        Ok(())
     }
 }

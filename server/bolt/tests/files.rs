@@ -15,7 +15,7 @@ fn written(first: &Contents, second: &Contents) -> Bytes {
     let bucket = |name, pairs: &Contents| {
         let pairs: Vec<(Bytes, Bytes)> =
             pairs.iter().map(|(key, value)| (key.clone().into(), value.clone().into())).collect();
-        Bucket { name, pairs: Box::new(move || Box::new(pairs.clone().into_iter())) }
+        Bucket::new(name, move || pairs.clone())
     };
     let file = File::new(vec![bucket("second", second), bucket("first", first)]);
     let mut bytes = Vec::new();

@@ -1,6 +1,7 @@
 //! The state at one moment, for reads concurrent with the apply loop.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use crate::tables::keys::write::{Writer, copied_bytes};
 use crate::tables::keys::{command, hash_kv};
 use crate::tables::znodes::Tree;
 use crate::watch::Changes;
+use crate::watch::EventRef;
 use crate::{
     Access, Alarm, ApiVersion, Budget, Caller, Command, Cursor, Event, EventKind, HashKv, Lease,
     Limits, LostValue, Quotas, RangeRequest, RangeResponse, Rejection, Revision, Selection,
@@ -246,6 +248,15 @@ impl Snapshot {
     pub fn records(&self) -> impl Iterator<Item = (Revision, Event)> + use<> {
         let values = self.values().clone();
         records(self.keys().clone()).map(move |record| (record.revision(), event(&record, &values)))
+    }
+
+    /// Like [`Self::records`], but borrows each record, and does not look for its value.
+    pub fn visit_records<B>(
+        &self,
+        mut visit: impl FnMut(Revision, EventRef<'_>) -> ControlFlow<B>,
+    ) -> ControlFlow<B> {
+        records(self.keys().clone())
+            .try_for_each(|record| visit(record.revision(), EventRef::new(&record, None)))
     }
 
     /// Returns each current key with `prefix`, and the length of its value.

@@ -76,6 +76,11 @@ pub trait ValueFile: Debug + Send + Sync {
     fn read(&self, value: ValueRef) -> io::Result<Bytes>;
     /// Reads a value if that is possible without waiting for the disk; the caller verifies it.
     fn try_read(&self, value: ValueRef) -> Option<Bytes>;
+    /// Reads the value of `first` and some that follow it, in the order of their revisions. The
+    /// caller verifies them, and reads those that are missing one by one.
+    fn read_ahead(&self, _first: Revision) -> Vec<(Revision, Bytes)> {
+        Vec::new()
+    }
 }
 
 /// An error that prevents this member from reading a value.

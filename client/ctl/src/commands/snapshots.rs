@@ -329,10 +329,8 @@ mod tests {
     }
 
     fn file(buckets: &[(&'static str, Vec<(Bytes, Bytes)>)]) -> Bytes {
-        let buckets = buckets.iter().cloned().map(|(name, pairs)| Bucket {
-            name,
-            pairs: Box::new(move || Box::new(pairs.clone().into_iter())),
-        });
+        let buckets =
+            buckets.iter().cloned().map(|(name, pairs)| Bucket::new(name, move || pairs.clone()));
         let mut file = Vec::new();
         let Ok(()) = File::new(buckets.collect()).write(|piece| {
             file.extend_from_slice(&piece);

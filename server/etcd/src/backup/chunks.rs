@@ -14,12 +14,12 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 use crate::convert::to_status;
 
-/// The size of the chunks in which the file is sent. Each has some overhead, and ends with a short
-/// frame of HTTP/2. So they are larger than etcd's 32 KiB, but far below gRPC's limit of 4 MiB.
-pub(super) const CHUNK_BYTES: usize = 128 << 10;
-/// The capacity of the queue to the connection. Chunks are produced two at a time, and these should
-/// share one wake-up.
-const QUEUED_CHUNKS: usize = 5;
+/// The size of the chunks in which the file is sent. With its header, a message stays below 32 KiB:
+/// for each larger one, gRPC's Go client clears a buffer of 1 MiB.
+pub(super) const CHUNK_BYTES: usize = 32_700;
+/// The capacity of the queue to the connection. Chunks are produced nine at a time, and these
+/// should share one wake-up.
+const QUEUED_CHUNKS: usize = 20;
 /// The memory that a client is charged for a transfer: its thread, its queue and its buffers.
 const TRANSFER_BYTES: usize = 2 << 20;
 

@@ -5,8 +5,6 @@
 //! memory, however slowly the client reads.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
@@ -14,15 +12,16 @@ use prost::Message;
 use tenure_api::pb::authpb::Permission;
 use tenure_api::pb::etcdserverpb::SnapshotResponse;
 use tenure_api::znodes::ZNODES_BUCKET;
-use tenure_bolt::{Bucket, File, Pairs};
+use tenure_bolt::{Bucket, File};
 use tenure_kv::UnreadableValue;
 use tenure_replica::SavedKeys;
 use tenure_service::admission::fair_queue::Permit;
 use tenure_service::{Error, Service};
-use tenure_store::{Event, EventKind, Revision, Snapshot, Value};
+use tenure_store::{Revision, Snapshot};
 
 use super::chunks::{self, CHUNK_BYTES, Chunks};
-use crate::convert::{ReadValue, key_value, permission};
+use super::key_bucket::{Failure, key_bucket, revision_key};
+use crate::convert::{ReadValue, permission};
 use crate::version::STORAGE_VERSION;
 
 /// The name of the bucket that holds the quotas and write rates, keyed by consecutive numbers.
@@ -53,18 +52,13 @@ pub(crate) fn write(
     read: ReadValue,
     mut send: impl FnMut(SnapshotResponse) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let values = Arc::new(ValueSource {
-        read,
-        is_laid_out: AtomicBool::new(false),
-        failure: OnceLock::new(),
-    });
-    let mut buckets = buckets(state, raft_term, values.clone());
+    let failure = Failure::default();
+    let mut buckets = buckets(state, raft_term);
+    buckets.push(key_bucket(state.clone(), read, failure.clone()));
     if !keys.is_empty() {
-        let pairs = move || -> Pairs { Box::new((0..).map(big_endian).zip(keys.records())) };
-        buckets.push(Bucket { name: KEYS_BUCKET, pairs: Box::new(pairs) });
+        buckets.push(Bucket::new(KEYS_BUCKET, move || (0..).map(big_endian).zip(keys.records())));
     }
     let file = File::new(buckets);
-    values.is_laid_out.store(true, Ordering::Relaxed);
     let mut remaining_bytes = file.len_bytes();
     let mut digest = Context::new(&SHA256);
     let mut send = |blob: Bytes, remaining_bytes| {
@@ -72,7 +66,7 @@ pub(crate) fn write(
         send(SnapshotResponse { header: None, remaining_bytes, blob, version })
     };
     file.write(|pages| {
-        values.failure.get().cloned().map_or(Ok(()), Err)?;
+        failure.get().cloned().map_or(Ok(()), Err)?;
         digest.update(&pages);
         for chunk in pages.chunks(CHUNK_BYTES) {
             remaining_bytes -= chunk.len() as u64;
@@ -119,59 +113,19 @@ pub fn write_database(
     mut own: impl FnMut(&str, &mut Vec<(Bytes, Bytes)>),
     out: &mut dyn io::Write,
 ) -> io::Result<()> {
-    let values = Arc::new(ValueSource {
-        read: read_offline(),
-        is_laid_out: AtomicBool::new(false),
-        failure: OnceLock::new(),
-    });
-    let mut buckets = buckets(state, 0, values.clone());
+    let failure = Failure::default();
+    let mut buckets = buckets(state, 0);
     buckets.retain(|bucket| ![ZNODES_BUCKET, QUOTAS_BUCKET].contains(&bucket.name));
-    for bucket in buckets.iter_mut().filter(|bucket| bucket.name != "key") {
-        let mut pairs = (bucket.pairs)().collect();
+    for bucket in &mut buckets {
+        let mut pairs = bucket.to_pairs();
         own(bucket.name, &mut pairs);
-        bucket.pairs = few(pairs);
+        *bucket = few(bucket.name, pairs);
     }
-    let file = File::new(buckets);
-    values.is_laid_out.store(true, Ordering::Relaxed);
-    file.write(|pages| match values.failure.get() {
+    buckets.push(key_bucket(state.clone(), read_offline(), failure.clone()));
+    File::new(buckets).write(|pages| match failure.get() {
         Some(error) => Err(io::Error::other(error.to_string())),
         None => out.write_all(&pages),
     })
-}
-
-/// Reads on-disk values for a snapshot file that is being built. The build makes two passes over
-/// the store, to compute the file's layout and to write it; only the second reads from disk.
-struct ValueSource {
-    read: ReadValue,
-    /// Whether the layout of the snapshot file has been computed. Until then only the lengths of
-    /// the values matter, so zeros are supplied instead of reading them from disk.
-    is_laid_out: AtomicBool,
-    /// The error of the first value that could not be read from disk. Zeros were supplied in its
-    /// place, so the page of the snapshot file that contains it must not be sent.
-    failure: OnceLock<Error>,
-}
-
-impl ValueSource {
-    fn load(&self, value: Value) -> Value {
-        let Value::Stored(stored) = &value else { return value };
-        let read = || (self.read)(stored).map_err(|error| self.failure.set(error)).ok();
-        let bytes = self.is_laid_out.load(Ordering::Relaxed).then(read).flatten();
-        bytes.unwrap_or_else(|| zeros(value.len())).into()
-    }
-
-    fn encode(&self, pair: &impl Message) -> Bytes {
-        if self.is_laid_out.load(Ordering::Relaxed) {
-            pair.encode_to_vec().into()
-        } else {
-            zeros(pair.encoded_len())
-        }
-    }
-}
-
-/// Returns `len` zero bytes, without allocating unless they are many.
-fn zeros(len: usize) -> Bytes {
-    static ZEROS: [u8; 64 << 10] = [0; _];
-    ZEROS.get(..len).map_or_else(|| vec![0; len].into(), Bytes::from_static)
 }
 
 /// A record of the `lease` bucket: etcd's `leasepb.Lease`.
@@ -211,44 +165,19 @@ pub(crate) struct Role {
     pub(crate) permissions: Vec<Permission>,
 }
 
-/// Encodes a revision as a key of etcd's `key` bucket: the main revision, `_`, and the
-/// sub-revision.
-fn revision_key(revision: Revision) -> Vec<u8> {
-    [&revision.main.to_be_bytes()[..], b"_", &u64::from(revision.sub).to_be_bytes()].concat()
-}
-
-/// Encodes a put or a deletion as a key and value for etcd's bbolt bucket `key`. The key of a
-/// deletion ends with `t`, for tombstone.
-fn change((revision, event): (Revision, Event), values: &ValueSource) -> (Bytes, Bytes) {
-    let mut key = revision_key(revision);
-    let pair = match event.kind {
-        // The empty record that `etcdutl snapshot restore --bump-revision` leaves.
-        EventKind::Put if event.kv.key.is_empty() => tenure_api::pb::mvccpb::KeyValue::default(),
-        EventKind::Put => {
-            key_value(tenure_store::KeyValue { value: values.load(event.kv.value), ..event.kv })
-        }
-        EventKind::Delete => {
-            key.push(b't');
-            tenure_api::pb::mvccpb::KeyValue { key: event.kv.key, ..Default::default() }
-        }
-    };
-    (key.into(), values.encode(&pair))
-}
-
-/// Sorts the key-value pairs of a small bbolt bucket by key. Returns a function that creates an
-/// iterator over them, as `Bucket::pairs` requires.
-fn few(mut pairs: Vec<(Bytes, Bytes)>) -> Box<dyn Fn() -> Pairs + Send> {
+/// Creates a small bucket from pairs in any order.
+fn few(name: &'static str, mut pairs: Vec<(Bytes, Bytes)>) -> Bucket {
     pairs.sort_unstable();
-    Box::new(move || Box::new(pairs.clone().into_iter()))
+    Bucket::new(name, move || pairs.clone())
 }
 
 fn big_endian(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
-/// Builds all buckets that etcd expects. The membership buckets are empty, because a restored
-/// cluster has new members.
-fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bucket> {
+/// Builds all buckets that etcd expects, except `key`. The membership buckets are empty, because a
+/// restored cluster has new members.
+fn buckets(state: &Snapshot, raft_term: u64) -> Vec<Bucket> {
     let mut meta: Vec<(Bytes, Bytes)> = vec![
         ("consistent_index".into(), big_endian(state.applied_index())),
         ("term".into(), big_endian(raft_term)),
@@ -256,8 +185,8 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
         ("storageVersion".into(), STORAGE_VERSION.into()),
     ];
     if state.compact_revision() > 0 {
-        let compacted =
-            Bytes::from(revision_key(Revision { main: state.compact_revision(), sub: 0 }));
+        let compacted = revision_key(Revision { main: state.compact_revision(), sub: 0 });
+        let compacted = Bytes::copy_from_slice(&compacted);
         meta.extend(
             ["scheduledCompactRev", "finishedCompactRev"]
                 .map(|key| (key.into(), compacted.clone())),
@@ -294,32 +223,22 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
     let roles = users.roles().map(role).collect();
     let users = users.users().map(user).collect();
     let tree = state.tree().clone();
-    let znodes = move || -> Pairs { Box::new((0..).map(big_endian).zip(tree.backup())) };
+    let znodes = move || (0..).map(big_endian).zip(tree.backup());
     // etcd ignores a bucket that it does not know.
-    let znodes =
-        state.tree().is_used().then(|| Bucket { name: ZNODES_BUCKET, pairs: Box::new(znodes) });
+    let znodes = state.tree().is_used().then(|| Bucket::new(ZNODES_BUCKET, znodes));
     let quotas = state.quotas().to_commands().into_iter().map(|command| command.to_bytes());
     let quotas: Vec<_> = (0..).map(big_endian).zip(quotas).collect();
-    let quotas = (!quotas.is_empty()).then(|| Bucket { name: QUOTAS_BUCKET, pairs: few(quotas) });
-    let state = state.clone();
-    let changes = move || -> Pairs {
-        let values = values.clone();
-        Box::new(state.records().map(move |record| change(record, &values)))
-    };
+    let quotas = (!quotas.is_empty()).then(|| few(QUOTAS_BUCKET, quotas));
     let buckets = [
-        Bucket { name: "key", pairs: Box::new(changes) },
-        Bucket { name: "meta", pairs: few(meta) },
-        Bucket { name: "lease", pairs: few(leases) },
-        Bucket { name: "auth", pairs: few(auth) },
-        Bucket { name: "authUsers", pairs: few(users) },
-        Bucket { name: "authRoles", pairs: few(roles) },
-        Bucket {
-            name: "cluster",
-            pairs: few(vec![("clusterVersion".into(), STORAGE_VERSION.into())]),
-        },
-        Bucket { name: "alarm", pairs: few(Vec::new()) },
-        Bucket { name: "members", pairs: few(Vec::new()) },
-        Bucket { name: "members_removed", pairs: few(Vec::new()) },
+        few("meta", meta),
+        few("lease", leases),
+        few("auth", auth),
+        few("authUsers", users),
+        few("authRoles", roles),
+        few("cluster", vec![("clusterVersion".into(), STORAGE_VERSION.into())]),
+        few("alarm", Vec::new()),
+        few("members", Vec::new()),
+        few("members_removed", Vec::new()),
     ];
     buckets.into_iter().chain(quotas).chain(znodes).collect()
 }

@@ -27,6 +27,11 @@ pub(crate) fn encoded_len(field: u32, pair: KeyValueRef<'_>) -> usize {
 pub(crate) fn encode(field: u32, pair: KeyValueRef<'_>, out: &mut Vec<u8>) {
     encode_key(field, WireType::LengthDelimited, out);
     encode_varint(message_len(pair) as u64, out);
+    encode_fields(pair, out);
+}
+
+/// Appends a pair to `out` as a message of its own, of [`message_len`] bytes.
+pub(crate) fn encode_fields(pair: KeyValueRef<'_>, out: &mut Vec<u8>) {
     put_bytes(KEY, pair.key, out);
     put_number(CREATE_REVISION, pair.create_revision, out);
     put_number(MOD_REVISION, pair.mod_revision, out);
@@ -35,7 +40,7 @@ pub(crate) fn encode(field: u32, pair: KeyValueRef<'_>, out: &mut Vec<u8>) {
     put_number(LEASE, pair.lease, out);
 }
 
-fn message_len(pair: KeyValueRef<'_>) -> usize {
+pub(crate) fn message_len(pair: KeyValueRef<'_>) -> usize {
     let KeyValueRef { key, create_revision, mod_revision, version, value, lease } = pair;
     let bytes = [key.len(), value.len()].map(bytes_len);
     let numbers = [create_revision, mod_revision, version, lease].map(number_len);

@@ -14,13 +14,15 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use tenure_replica::{FileId, FileInfo, SharedFile};
-use tenure_store::{ValueFile, ValueRef};
+use tenure_store::{Revision, ValueFile, ValueRef};
 
 use super::compression::decompress;
 use super::table::{Entry, Table};
 
 pub(super) const MAGIC: &[u8; 8] = b"TENUREV2";
 pub(super) const FOOTER_BYTES: usize = 20;
+/// The most bytes, before compression, that are read ahead at once.
+const READ_AHEAD_BYTES: u64 = 256 << 10;
 
 /// An open value file, with its table of contents and its compression dictionary in memory.
 #[derive(Debug)]
@@ -110,6 +112,28 @@ impl ValueFile for File {
 
     fn read(&self, value: ValueRef) -> io::Result<Bytes> {
         self.read_with(value, |offset, buffer| self.reader.read_exact_at(offset, buffer))
+    }
+
+    fn read_ahead(&self, first: Revision) -> Vec<(Revision, Bytes)> {
+        let mut plain_bytes = 0;
+        let fits = |entry: &Entry| {
+            plain_bytes += u64::from(entry.value.len).max(1);
+            plain_bytes <= READ_AHEAD_BYTES
+        };
+        let entries: Vec<Entry> = self.table.entries_since(first).take_while(fits).collect();
+        let Some((first, last)) = entries.first().zip(entries.last()) else { return Vec::new() };
+        let start = first.stored.start;
+        let mut block = vec![0; (last.stored.end - start) as usize];
+        if self.reader.read_exact_at(start.into(), &mut block).is_err() {
+            return Vec::new();
+        }
+        let block = Bytes::from(block);
+        let value = |Entry { value, stored }| {
+            let stored =
+                block.slice((stored.start - start) as usize..(stored.end - start) as usize);
+            Some((value.revision, self.expand(stored, value.len as usize).ok()?))
+        };
+        entries.into_iter().filter_map(value).collect()
     }
 
     fn try_read(&self, value: ValueRef) -> Option<Bytes> {

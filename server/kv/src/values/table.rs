@@ -101,6 +101,13 @@ impl Table {
         found.filter(|(_, entry)| entry.value.revision == revision)
     }
 
+    /// Returns the entries from the revision `first` on.
+    pub(super) fn entries_since(&self, first: Revision) -> impl Iterator<Item = Entry> {
+        let block = self.index.partition_point(|(revision, _)| *revision <= first);
+        let cursor = block.checked_sub(1).map_or_else(Cursor::default, |it| self.index[it].1);
+        self.entries_from(cursor).skip_while(move |entry| entry.value.revision < first)
+    }
+
     fn entries_from(&self, mut cursor: Cursor) -> impl Iterator<Item = Entry> {
         std::iter::from_fn(move || cursor.next(&self.bytes))
     }

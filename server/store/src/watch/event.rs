@@ -45,7 +45,7 @@ pub struct EventRef<'a> {
 }
 
 impl<'a> EventRef<'a> {
-    pub(super) fn new(record: &'a Record, previous: Option<&'a Record>) -> Self {
+    pub(crate) fn new(record: &'a Record, previous: Option<&'a Record>) -> Self {
         EventRef {
             kv: record.into(),
             is_delete: record.is_tombstone(),

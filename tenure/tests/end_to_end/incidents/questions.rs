@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use prost::Message;
 use serde_json::Value;
 use tenure_api::pb::mvccpb::KeyValue;
-use tenure_bolt::{Bucket, Pairs};
+use tenure_bolt::Bucket;
 use tenure_launcher::Signal;
 
 use super::{ANN, DELETE, ROOT, Site};
@@ -111,9 +111,9 @@ fn du_does_not_load_a_snapshot_into_memory() {
         let name = [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat();
         (name.into(), pair.encode_to_vec().into())
     };
-    let pairs = Box::new(move || -> Pairs { Box::new((2..2 + VERSIONS).map(version)) });
+    let pairs = move || (2..2 + VERSIONS).map(version);
     let mut file = tempfile::NamedTempFile::new().expect("a file");
-    let database = tenure_bolt::File::new(vec![Bucket { name: "key", pairs }]);
+    let database = tenure_bolt::File::new(vec![Bucket::new("key", pairs)]);
     database.write(|bytes| file.write_all(&bytes)).expect("it is written");
 
     let mut du = tenure();
