@@ -25,6 +25,8 @@ use crate::error::Error;
 const MAX_BLOCKED: usize = 16;
 /// Maximum time that a request waits for the repair of a value.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
+/// The size of the cache for the values of watch events. It holds the largest value.
+const EVENT_CACHE_BYTES: usize = 4 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The error kind for reading a watch event's value after the event has lost access to its value
 /// files. Access is revoked so that a slow watcher cannot keep deleted files open.
@@ -32,12 +34,20 @@ pub(crate) const RELEASED: io::ErrorKind = io::ErrorKind::TimedOut;
 
 /// Reads values from a member's value files, through a cache. Cheap to clone.
 #[derive(Clone)]
-pub struct ValueReader(Arc<Shared>);
+pub struct ValueReader(Arc<Shared>, Purpose);
+
+/// The choice of a cache.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Reads,
+    Events,
+}
 
 struct Shared {
     member: Member<Kv>,
     runtime: Handle,
     cache: Mutex<ValueCache>,
+    event_cache: Mutex<ValueCache>,
     /// The origin of the cache's clock.
     started: tokio::time::Instant,
     blocked: FairQueue,
@@ -48,18 +58,31 @@ impl ValueReader {
     pub(crate) fn new(member: Member<Kv>, cache_bytes: usize) -> ValueReader {
         let cache = Mutex::new(ValueCache::new(cache_bytes));
         let blocked = FairQueue::new(MAX_BLOCKED, MAX_BLOCKED);
-        ValueReader(Arc::new(Shared {
+        let shared = Shared {
             member,
             runtime: Handle::current(),
             cache,
+            event_cache: Mutex::new(ValueCache::new(EVENT_CACHE_BYTES)),
             started: tokio::time::Instant::now(),
             blocked,
             failures: Mutex::default(),
-        }))
+        };
+        ValueReader(Arc::new(shared), Purpose::Reads)
+    }
+
+    /// Returns the reader for watch events. Most of their values that are in files have been
+    /// overwritten, so they are cached only for the other watchers of the same event.
+    #[must_use]
+    pub fn for_events(&self) -> ValueReader {
+        ValueReader(self.0.clone(), Purpose::Events)
     }
 
     fn cache(&self) -> MutexGuard<'_, ValueCache> {
-        self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        let cache = match self.1 {
+            Purpose::Reads => &self.0.cache,
+            Purpose::Events => &self.0.event_cache,
+        };
+        cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn resize_cache(&self, max_bytes: usize) {
@@ -76,7 +99,7 @@ impl ValueReader {
     /// # Errors
     ///
     /// As for [`Self::read`].
-    pub(crate) async fn load<T: HasValues + Send + 'static>(
+    pub async fn load<T: HasValues + Send + 'static>(
         &self,
         client: ClientId,
         mut response: T,

@@ -85,12 +85,13 @@ impl WatchStream {
         let next = events
             .split_off(CHUNK_BYTES)
             .map_or(Next::Response, |rest| Next::Chunk(rest, reserved));
-        if self.handle.service.values().try_load(&mut events) {
+        let values = self.handle.service.values().for_events();
+        if values.try_load(&mut events) {
             codec::put_events(&events, out);
             return next;
         }
-        let service = self.handle.service.clone();
-        Next::Loading(Box::pin(async move { service.load_values(events).await }), Box::new(next))
+        let client = self.handle.service.client_id();
+        Next::Loading(Box::pin(async move { values.load(client, events).await }), Box::new(next))
     }
 }
 
