@@ -34,8 +34,11 @@ impl Leading<'_> {
         if !self.has_early_commit || durable <= known {
             return;
         }
-        // Reads wait for the announced entries, and should wait neither for a follower to catch up,
-        // nor for a queue on a slow link.
+        // Reads wait for the announced entries. They should not wait for the new quorum of a change
+        // of members, for a follower to catch up, or for a queue on a slow link.
+        if self.log.configuration_index() > self.log.commit_index {
+            return;
+        }
         let sent = self.leader.reached_by_quorum(
             self.configuration(),
             self.id,

@@ -64,6 +64,7 @@ transcripts! {
     a_follower_of_three_commits_and_reads_in_one_round_trip
     a_leader_with_a_slow_disk_announces_nothing
     a_read_waits_for_the_announced_entries
+    a_read_does_not_wait_for_a_change_of_members
     a_read_does_not_wait_for_entries_that_no_quorum_has
     a_refused_candidate_waits_for_a_slow_voter
     a_leader_that_has_stepped_down_is_not_refused_for_its_own_heartbeats
