@@ -64,8 +64,8 @@ impl Votes {
     }
 }
 
-/// Returns the winner of the latest election, if the responses prove that to a member with this
-/// configuration.
+/// Returns the winner of the latest election, if the responses prove that, and the winner has the
+/// voters of `configuration`.
 pub fn confirmed_winner(
     configuration: &Configuration,
     responses: &BTreeMap<NodeId, Testimony>,
@@ -90,11 +90,12 @@ pub fn may_promise(node: &Node) -> bool {
 /// Returns a checksum of a configuration's voters, which is equal for configurations with the same
 /// quorums.
 fn voters_hash(configuration: &Configuration) -> u32 {
-    let voters = configuration.voters.clone();
-    let old_voters = configuration.old_voters.clone();
-    crc32c::crc32c(&encode_configuration(&Configuration {
-        voters,
-        old_voters,
-        ..Configuration::default()
-    }))
+    crc32c::crc32c(&encode_configuration(&only_voters(configuration)))
+}
+
+/// Returns the part of a configuration that defines its quorums.
+pub(crate) fn only_voters(configuration: &Configuration) -> Configuration {
+    let Configuration { voters, old_voters, .. } = configuration;
+    let (voters, old_voters) = (voters.clone(), old_voters.clone());
+    Configuration { voters, old_voters, ..Configuration::default() }
 }

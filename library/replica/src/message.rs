@@ -2,7 +2,7 @@
 //! reports.
 
 use bytes::Bytes;
-use tenure_raft::{ClusterTime, EntryId, Envelope, Index, Message, NodeId, Term};
+use tenure_raft::{ClusterTime, Configuration, EntryId, Envelope, Index, Message, NodeId, Term};
 
 use crate::identity::{Containment, LogMark, LogSample};
 use crate::membership::changes::{ChangeResponse, MemberChange};
@@ -94,6 +94,8 @@ pub struct ExtendTimersReply {
     pub voters_hash: u32,
     /// The promise of a leader's state machine for the command, in its own encoding.
     pub promise: Option<Bytes>,
+    /// A leader's voters. A member whose disk has stalled may have missed their latest change.
+    pub voters: Option<Box<Configuration>>,
 }
 
 /// A message for comparing the states that the members have imported from etcd in a migration.

@@ -164,6 +164,7 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
             }))
         }
         pb::frame::Body::ExtendTimersReply(reply) => {
+            let voters = reply.voters.as_deref().map(record::decode_configuration).transpose()?;
             Frame::Message(PeerMessage::ExtendTimersReply(ExtendTimersReply {
                 incarnation: reply.incarnation,
                 number: RequestId(reply.number),
@@ -172,6 +173,7 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
                 applied_time: ClusterTime(reply.applied_time_us),
                 voters_hash: reply.voters_hash,
                 promise: reply.promise,
+                voters: voters.map(Box::new),
             }))
         }
     })

@@ -71,6 +71,7 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
                 applied_time_us: reply.applied_time.0,
                 voters_hash: reply.voters_hash,
                 promise: reply.promise.clone(),
+                voters: reply.voters.as_ref().map(|it| record::encode_configuration(it).into()),
             })
         }
     };

@@ -725,9 +725,12 @@ pub struct ExtendTimersReply {
     pub applied_time_us: u64,
     #[prost(fixed32, tag = "6")]
     pub voters_hash: u32,
-    /// What the leader's state machine promises for the command. From version 6.
+    /// The promise of the leader's state machine for the command. From version 6.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub promise: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The leader's voters, encoded as a configuration in the log on disk. From version 6.
+    #[prost(bytes = "bytes", optional, tag = "8")]
+    pub voters: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// The leader's request for a StateReport, before it sends a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -218,7 +218,8 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
             command: command.to_vec().into(),
         })
     });
-    let extended = any::<[u64; 5]>().prop_map(|[incarnation, number, voted, led, time]| {
+    let extended = (any::<[u64; 5]>(), proptest::option::of(any_configuration()));
+    let extended = extended.prop_map(|([incarnation, number, voted, led, time], voters)| {
         let number = RequestId(number);
         let voted_term = Term(voted);
         let led_term = Term(led);
@@ -230,6 +231,7 @@ pub(super) fn any_message() -> impl Strategy<Value = PeerMessage> {
             applied_time: ClusterTime(time),
             voters_hash: (incarnation ^ time) as u32,
             promise: (time % 2 == 0).then(|| vec![7; led as usize % 3].into()),
+            voters: voters.map(Box::new),
         })
     });
     let said = prop_oneof![

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tenure_raft::{ClusterTime, NodeId, RoleKind, Term, Time};
+use tenure_raft::{ClusterTime, Configuration, NodeId, RoleKind, Term, Time};
 
 use super::at_stake::TimersAtStake;
 use crate::FeatureLevel;
-use crate::extension_quorum::{Testimony, Votes, confirmed_winner, may_promise};
+use crate::extension_quorum::{Testimony, Votes, confirmed_winner, may_promise, only_voters};
 use crate::machine::Command;
 use crate::message::{ExtendTimers, ExtendTimersReply, PeerMessage};
 use crate::proposal::command::{self, Body, Conditions};
@@ -33,6 +33,8 @@ struct Extension {
     deadline: Time,
     responses: BTreeMap<NodeId, Testimony>,
     promises: BTreeMap<NodeId, Bytes>,
+    /// The voters of the last leader that has responded.
+    voters: Option<Box<Configuration>>,
     /// The time of the latest entry that any responder has applied.
     applied_time: ClusterTime,
     /// The leader whose term the responses have confirmed.
@@ -106,6 +108,7 @@ impl Extensions {
     ) -> Option<ExtendTimersReply> {
         let ExtendTimers { incarnation, number, command: bytes } = message;
         let mut promise = None;
+        let mut voters = None;
         if shared.node.role() == RoleKind::Leader {
             let decoded = command::decode(shared.machine_type, &bytes, allowed_level);
             let Ok((id, Body::Machine(command))) = decoded else { return None };
@@ -114,6 +117,7 @@ impl Extensions {
             // The `BecameLeader` event may not have been polled yet.
             self.votes.on_elected(shared.node.current_term());
             promise = self.promise(shared, slot, allowed_level, command.erased());
+            voters = Some(Box::new(only_voters(shared.node.configuration())));
         }
         let Testimony { voted_term, led_term, voters_hash } = self.votes.testify(&shared.node);
         let applied_time = shared.node.log().applied_time();
@@ -125,6 +129,7 @@ impl Extensions {
             applied_time,
             voters_hash,
             promise,
+            voters,
         })
     }
 
@@ -160,12 +165,14 @@ impl Extensions {
         }
         it.responses.insert(from, Testimony { voted_term, led_term, voters_hash });
         it.promises.extend(reply.promise.map(|promise| (from, promise)));
+        it.voters = reply.voters.or(it.voters.take());
         it.applied_time = it.applied_time.max(reply.applied_time);
         // Without a promise, the caller relies on this member's own state. If only this member's
         // disk stalls, the request then fails, so that its clients move to another member.
         let tolerated_us = shared.options.raft.disk_stall_timeout_us;
         let is_behind = it.applied_time > shared.node.log().applied_time().after(tolerated_us);
-        it.winner = confirmed_winner(shared.node.configuration(), &it.responses)
+        let configuration = it.voters.as_deref().unwrap_or(shared.node.configuration());
+        it.winner = confirmed_winner(configuration, &it.responses)
             .filter(|winner| !is_behind || it.promises.contains_key(winner));
         if it.winner.is_some() {
             shared.reply(number, Reply::Read(Ok(())));
