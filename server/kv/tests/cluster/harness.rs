@@ -14,6 +14,7 @@ use tenure_replica::{
 };
 pub(crate) use tenure_sim_cluster::Disks;
 use tenure_sim_cluster::history::History;
+use tenure_sim_cluster::observation::DiskPart;
 use tenure_sim_cluster::observation::{MemberError, Observation};
 use tenure_sim_cluster::{AnyReply, ClusterPlan, Launch, Process, Random, Workload, peer_urls};
 use tenure_store::{Command, DeleteRangeRequest, PutRequest, RangeRequest};
@@ -157,6 +158,10 @@ impl Cluster {
 
     pub(crate) fn stop(&mut self, number: u64) {
         self.simulation.stop(number as usize - 1);
+    }
+
+    pub(crate) fn stall_log(&mut self, number: u64, lasts_us: u64) {
+        self.simulation.stall(number as usize - 1, DiskPart::Log, lasts_us);
     }
 
     pub(crate) fn stop_all(&mut self) {

@@ -82,3 +82,20 @@ fn a_leader_that_has_committed_nothing_promises_nothing() {
     });
     assert_eq!(promised_s(&mut cluster, follower, LEASE), None);
 }
+
+#[test]
+fn a_leader_that_applies_nothing_proposes_no_expiry_for_a_lease_that_it_renews() {
+    let mut options = Options::default();
+    options.raft.disk_stall_timeout_us = 60 * SECOND_US;
+    let mut cluster = Cluster::new(options);
+    let leader = cluster.await_leader();
+    cluster.run_for(4 * SECOND_US);
+    let request =
+        cluster.write(leader, &Command::Leases(LeaseCommand::Grant { id: LEASE, ttl_s: 3 }));
+    cluster.await_reply(leader, request);
+    cluster.stall_log(leader, 30 * SECOND_US);
+    for _ in 0..6 {
+        assert_eq!(promised_s(&mut cluster, leader, LEASE), Some(3));
+        cluster.run_for(SECOND_US);
+    }
+}

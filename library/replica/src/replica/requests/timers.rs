@@ -117,7 +117,10 @@ impl Timers {
         let in_cluster_time = machine.next_timer().map(|timer| {
             let timer_us = timer.0.saturating_add(self.grace.length_us());
             let clock_us = node.log().last_time().0 + CLOCK_INTERVAL_US;
-            if is_pending || clock_us < timer_us {
+            // An earlier entry may renew the timer. The command would then do nothing, but until
+            // it is applied, the leader could promise nothing for that timer.
+            let is_stale = node.log().unapplied().next().is_some_and(|it| it.time.0 < timer_us);
+            if is_pending || is_stale || clock_us < timer_us {
                 (clock_us, Due::Clock)
             } else {
                 (timer_us, Due::Timer)
