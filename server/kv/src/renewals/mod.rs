@@ -25,9 +25,10 @@ const INTERVAL_US: u64 = 20_000;
 const SHORT_INTERVAL_US: u64 = 4_000;
 /// Maximum batches in flight, which limits the entries that pile up while nothing is committed.
 const MAX_IN_FLIGHT: usize = 32;
-/// The time after which a batch is overdue, and after which an extension is repeated.
+/// The time after which a batch is overdue. While one is, this is also the interval of proposals
+/// and of extensions, because more of them would only add to the queue of an overloaded link.
 const OVERDUE_US: u64 = 500_000;
-/// Minimum time between two extensions. They share their connections with heartbeats.
+/// The time from a full extension to the next. They share their connections with heartbeats.
 const EXTENSION_INTERVAL_US: u64 = 100_000;
 
 const SECOND_US: u64 = 1_000_000;
@@ -57,6 +58,8 @@ pub struct Renewals<W> {
     in_flight: BTreeSet<Time>,
     propose_after: Time,
     extend_after: Time,
+    /// Whether the last proposed batch had only one renewal.
+    was_alone: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -89,6 +92,10 @@ impl RenewalBatch {
         };
         let renewals = candidates.take_while(fits).collect();
         RenewalBatch { renewals, ids: ids.into_iter().collect(), began }
+    }
+
+    fn is_full(&self) -> bool {
+        self.ids.len() == MAX_LEASES_IN_ENTRY
     }
 
     /// Returns the command that renews the batch's leases.
@@ -131,6 +138,7 @@ impl<W> Default for Renewals<W> {
             in_flight: BTreeSet::new(),
             propose_after: Time(0),
             extend_after: Time(0),
+            was_alone: false,
         }
     }
 }
@@ -174,8 +182,12 @@ impl<W> Renewals<W> {
             return None;
         };
         self.next_to_propose = last + 1;
-        let is_slow = self.in_flight.first().is_some_and(|&it| now.since_us(it) >= INTERVAL_US);
-        self.propose_after = now.after(if is_slow { SHORT_INTERVAL_US } else { INTERVAL_US });
+        self.propose_after = now.after(match self.in_flight.first().map(|&it| now.since_us(it)) {
+            Some(OVERDUE_US..) if !batch.is_full() => OVERDUE_US,
+            Some(INTERVAL_US..) => SHORT_INTERVAL_US,
+            _ => INTERVAL_US,
+        });
+        self.was_alone = batch.renewals.len() == 1;
         self.in_flight.insert(now);
         Some(batch)
     }
@@ -186,7 +198,6 @@ impl<W> Renewals<W> {
         if self.next_extension() > now {
             return None;
         }
-        self.extend_after = now.after(EXTENSION_INTERVAL_US);
         let due = self.numbered(self.first_number).filter(|(_, it)| it.extend_after <= now);
         let batch = RenewalBatch::new(now, due.map(|(number, it)| (number, it.lease)));
         for &(number, _) in &batch.renewals {
@@ -194,6 +205,8 @@ impl<W> Renewals<W> {
                 waiting.extend_after = now.after(OVERDUE_US);
             }
         }
+        let is_complete = !batch.ids.is_empty() && !batch.is_full();
+        self.extend_after = now.after(if is_complete { OVERDUE_US } else { EXTENSION_INTERVAL_US });
         (!batch.ids.is_empty()).then_some(batch)
     }
 
@@ -205,6 +218,10 @@ impl<W> Renewals<W> {
         outcome: Result<Written, Failure>,
     ) -> Vec<(W, Result<KeptAlive, Failure>)> {
         self.in_flight.remove(&batch.began);
+        // A client that renews in a loop has nobody to share an entry with.
+        let is_idle = self.was_alone && self.in_flight.is_empty();
+        let interval_us = if is_idle { 1 } else { INTERVAL_US };
+        self.propose_after = self.propose_after.min(batch.began.after(interval_us));
         let renewed = outcome.map(|written| match written.result {
             Ok(Response::Leases(LeaseResponse::Renewed(ttls))) => {
                 (ttls, written.revision, written.time_us)

@@ -64,7 +64,7 @@ fn a_bounded_number_of_batches_overlap() {
     let mut batches = Vec::new();
     for number in 0..100 {
         renewals.push(number, 7);
-        batches.extend(renewals.begin(Time(number * INTERVAL_US)));
+        batches.extend(renewals.begin(Time(number * OVERDUE_US)));
     }
     assert_eq!(batches.len(), MAX_IN_FLIGHT);
     assert_eq!(renewals.next_proposal(), Time::NEVER);
@@ -116,4 +116,28 @@ fn an_overdue_renewal_gets_the_promise_or_else_the_result_of_its_entry() {
     assert_eq!(renewals.finish(&proposed, Err(Failure::TimedOut)), [('a', Err(Failure::TimedOut))]);
     assert_eq!(renewals.on_promise(a_second_later, &extended, &promise_of(&[9; 3]), 3, 9), []);
     assert_eq!(renewals.next_deadline(), Time::NEVER);
+}
+
+#[test]
+fn a_client_that_renews_in_a_loop_does_not_wait_for_the_interval() {
+    let mut renewals = Renewals::default();
+    for now in [0, 1000, 2000].map(Time) {
+        renewals.push((), 7);
+        let batch = renewals.begin(now).expect("nothing is in flight");
+        renewals.finish(&batch, Err(Failure::NoLeader));
+    }
+}
+
+#[test]
+fn overdue_renewals_cause_two_proposals_and_two_extensions_a_second() {
+    let mut renewals = Renewals::default();
+    let mut batches = Vec::new();
+    for now in (0..60).map(|step| Time(step * 100_000)) {
+        renewals.push((), now.0.cast_signed());
+        batches.extend(renewals.begin(now));
+        batches.extend(renewals.begin_extension(now));
+    }
+    assert_eq!(batches.iter().filter(|it| it.began >= Time(SECOND_US)).count(), 5 * 4);
+    renewals.finish(&batches[0], Err(Failure::TimedOut));
+    assert!(renewals.begin(Time(6 * SECOND_US - 1)).is_some(), "a result ends the pause");
 }
