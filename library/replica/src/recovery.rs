@@ -148,12 +148,13 @@ pub struct Started<D: Disk> {
 }
 
 impl<D: Disk> Started<D> {
-    /// Returns the state machine commands in the log after the checkpoint. The replica applies them
-    /// once they are known to be committed.
-    pub fn unapplied_commands<M: StateMachine>(&self) -> impl Iterator<Item = M::Command> {
+    /// Returns the state machine commands in the log after the checkpoint, with their indexes. The
+    /// replica applies them once they are known to be committed.
+    pub fn unapplied_commands<M: StateMachine>(&self) -> impl Iterator<Item = (Index, M::Command)> {
         self.unapplied.iter().filter_map(|entry| {
             let Payload::Command(bytes) = &entry.payload else { return None };
-            M::Command::decode_in_release(&command_bytes(bytes)?, M::FEATURE_LEVEL).ok()
+            let command = M::Command::decode_in_release(&command_bytes(bytes)?, M::FEATURE_LEVEL);
+            Some((entry.id.index, command.ok()?))
         })
     }
 }

@@ -11,7 +11,7 @@ use tenure_disk::AnyDisk;
 use tenure_net::tls::Tls;
 use tenure_net::{Listener, Url};
 use tenure_peer::Lane;
-use tenure_raft::NodeId;
+use tenure_raft::{Index, NodeId};
 use tenure_replica::{AnyMachine, MemberInfo, OptionNames, Replica, Started, StateMachine};
 use tokio::sync::{Mutex, broadcast, mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
@@ -155,8 +155,8 @@ impl RecoveredMember {
         &self.opened.started.replica
     }
 
-    /// Returns the commands in the log after the last snapshot, which have not been applied yet.
-    pub fn unapplied_commands<M: StateMachine>(&self) -> impl Iterator<Item = M::Command> {
+    /// Returns the commands in the log after the last snapshot, with their indexes.
+    pub fn unapplied_commands<M: StateMachine>(&self) -> impl Iterator<Item = (Index, M::Command)> {
         self.opened.started.unapplied_commands::<M>()
     }
 

@@ -64,8 +64,8 @@ table! {
     NotCaughtUp, Unavailable,
         "tenure: this member has not caught up with a leader since it started, \
          so its data may be incomplete: start a majority of the members and check their logs \
-         for connection errors, or, if they are lost for good, restart this one with \
-         --force-new-cluster";
+         for connection errors, or, if they are lost for good, restart the survivor that has the \
+         latest log with --force-new-cluster";
     RangeStreamSortOrder, Unimplemented, "RangeStream does not support custom sort orders";
     RangeStreamRevisionFilter, Unimplemented, "RangeStream does not support revision filters";
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tenure_kv::{Kv, KvReplica, Proposal};
+use tenure_raft::Index;
 use tenure_runtime::unstable::{RecoveredMember, first_panic};
 use tenure_runtime::{Member, StartError};
 use tenure_store::{Command, Limits};
@@ -140,7 +141,7 @@ impl Running {
     ///
     /// If a thread or the member cannot be started.
     pub fn start(mut options: Options, recovered: RecoveredMember) -> Result<Running, StartError> {
-        let has_all_users = has_all_users(&recovered);
+        let users_index = users_index(&recovered);
         let store = recovered.replica().store().clone();
         let host = recovered.host().clone();
         let (report_fault, faults) = mpsc::unbounded_channel();
@@ -235,7 +236,7 @@ impl Running {
         });
         let alone_after = 2 * options.election_timeout;
         let lost = lost_count.clone();
-        tasks.spawn(auth_ready::run(service.clone(), readiness, has_all_users, alone_after, lost));
+        tasks.spawn(auth_ready::run(service.clone(), readiness, users_index, alone_after, lost));
         tasks.spawn(lost_values::run(service.clone(), lost_count, publish_lost_values));
         tasks.spawn(endings::run(service.clone(), ending_notices));
         tasks.spawn(space_warnings::run(service.clone(), warnings));
@@ -321,11 +322,14 @@ fn detect_unfitness(member: &Member<Kv>, options: &Options, tasks: &mut JoinSet<
     fitness
 }
 
-/// Whether the member starts with all changes to users in its own log already applied.
-fn has_all_users(recovered: &RecoveredMember) -> bool {
-    let changes_users = |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
-    !recovered.replica().applied_configuration().is_empty()
-        && !recovered.unapplied_commands::<Kv>().any(changes_users)
+/// Returns the index up to which the member must apply its log to have all changes to users in it.
+/// Returns `None` for a member that joins, and has no state yet.
+fn users_index(recovered: &RecoveredMember) -> Option<Index> {
+    let changes = recovered
+        .unapplied_commands::<Kv>()
+        .filter(|(_, Proposal(command))| matches!(command.without_caller(), Command::Users(_)));
+    let last = changes.last().map(|(index, _)| index);
+    (!recovered.replica().applied_configuration().is_empty()).then(|| last.unwrap_or_default())
 }
 
 fn thread_error(source: io::Error) -> StartError {

@@ -18,6 +18,9 @@ async fn a_login_without_a_quorum_only_reads_that_member() {
     let client = cluster.members[0].client();
     client.put("b", "kept").await.expect("a put");
     enable(port).await;
+    // A member stores its commit index with the next entry.
+    let root = sign_in(port, "root", "root's").await.expect("a token");
+    client.kv.clone().put(with(&root, put("c"))).await.expect("a put");
     cluster.members[2..].iter_mut().for_each(Member::kill);
     sleep(Duration::from_secs(6)).await;
 
@@ -39,6 +42,13 @@ async fn a_login_without_a_quorum_only_reads_that_member() {
     let mut other = MaintenanceClient::new(stream_channel(other_port));
     let elsewhere = other.status(with(&root, StatusRequest {})).await;
     assert_eq!(refused(elsewhere), ApiError::InvalidAuthToken);
+
+    cluster.members[1].kill();
+    cluster.launch(1);
+    sleep(Duration::from_secs(6)).await;
+    let token = sign_in(other_port, "root", "root's").await.expect("also after a restart");
+    let mut other = MaintenanceClient::new(stream_channel(other_port));
+    other.status(with(&token, StatusRequest {})).await.expect("the status");
 
     cluster.launch(2);
     sleep(Duration::from_secs(10)).await;

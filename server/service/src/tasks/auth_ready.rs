@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use tenure_kv::Replica;
+use tenure_kv::{KvReplica, Replica};
+use tenure_raft::Index;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -23,21 +24,32 @@ const PUBLICATION_POLL: Duration = Duration::from_millis(5);
 /// Publishes the member's [`AuthReadiness`] to `known`, until a linearizable read shows that the
 /// member has caught up.
 ///
-/// `has_all` says whether the member started with all changes to users in its own log already
-/// applied. `alone_after` is the time without a leader after which the member counts as isolated.
+/// `users_index` is the index of the last change to users in the member's own log, if it has a
+/// state. `alone_after` is the time without a leader after which the member counts as isolated.
 /// `lost_count` is the number of values that the member can neither read nor repair.
 pub(crate) async fn run(
     service: Service,
     known: watch::Sender<AuthReadiness>,
-    has_all: bool,
+    users_index: Option<Index>,
     alone_after: Duration,
     mut lost_count: watch::Receiver<usize>,
 ) {
     let mut leadership = service.shared.leadership.clone();
+    let has_all = async || {
+        let has_applied = move |replica: &Replica| {
+            let log = replica.node().log();
+            // Entries that may be uncommitted matter only if they could enable authentication.
+            let is_enabled = replica.store().users().is_enabled();
+            let needed =
+                |index: Index| if is_enabled { index.min(log.commit_index()) } else { index };
+            users_index.is_some_and(|index| needed(index) <= log.last_applied())
+        };
+        service.member().inspect(has_applied).await == Ok(true)
+    };
     let is_alone = async {
         loop {
             if *lost_count.borrow_and_update() > 0 {
-                known.send_replace(if has_all {
+                known.send_replace(if has_all().await {
                     AuthReadiness::Blocked
                 } else {
                     AuthReadiness::NotWhileAlone
@@ -54,7 +66,7 @@ pub(crate) async fn run(
                     alone = leadership.wait_for(|now| now.leader_id.is_none()) => drop(alone?),
                     changed = lost_count.changed() => changed?,
                 }
-            } else if has_all {
+            } else if has_all().await {
                 known.send_replace(AuthReadiness::OfOwnLog);
             } else {
                 known.send_replace(AuthReadiness::NotWhileAlone);
