@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tenure_store::Caller;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use crate::activity::{Address, Origin, Protocol, Record, SharedRecording};
 use crate::admission::client_id::{ClientId, UserId};
@@ -25,6 +26,8 @@ pub struct RequestContext {
     /// The time for which the client waits, if it retries refused requests. The request is then
     /// refused if a draining member would not complete it in time. Others wait for their timeout.
     pub patience: Option<Duration>,
+    /// The time at which the client stops waiting for the response.
+    pub deadline: Option<Instant>,
     /// Whether the request only reads this member's own state, so that a login without a quorum
     /// suffices for it.
     pub accepts_local_login: bool,

@@ -51,6 +51,8 @@ pub(crate) struct Monitor {
     other_job_ended: Time,
     /// The fastest log write of this round, which depends least on the size of the writes.
     fastest_write_us: Option<u64>,
+    /// The fastest log write since the start, which not even a lasting load raises.
+    shortest_write_us: Option<u64>,
 }
 
 /// The results of the probes to one peer.
@@ -83,6 +85,7 @@ impl Monitor {
             write_began: None,
             other_job_ended: now,
             fastest_write_us: None,
+            shortest_write_us: None,
         }
     }
 
@@ -181,6 +184,8 @@ impl Monitor {
         if let Some(began) = self.write_began.take() {
             let fastest_us = self.fastest_write_us.unwrap_or(u64::MAX);
             self.fastest_write_us = Some(fastest_us.min(self.disk_time_us(now, began)));
+            self.shortest_write_us =
+                self.shortest_write_us.into_iter().chain(self.fastest_write_us).min();
         }
     }
 
@@ -234,6 +239,20 @@ impl Monitor {
         };
         let quorum_us = quorum_value(configuration, Quorum::Commit, |id| us_of(id).map(Reverse));
         2 * (own_us + quorum_us.map(|it| it.0).max(leader.and_then(us_of)).unwrap_or(0))
+    }
+
+    /// The time that a write at `own`, this member, takes in an idle cluster, in microseconds. The
+    /// peers' disks are assumed to be like this member's.
+    pub(crate) fn idle_latency_us(
+        &self,
+        configuration: &Configuration,
+        own: NodeId,
+        leader: Option<NodeId>,
+    ) -> u64 {
+        let us_of = |id| if id == own { Some(0) } else { self.links.get(&id)?.floor_us };
+        let quorum_us = quorum_value(configuration, Quorum::Commit, |id| us_of(id).map(Reverse));
+        let round_trip_us = quorum_us.map(|it| it.0).max(leader.and_then(us_of)).unwrap_or(0);
+        2 * (round_trip_us + 2 * self.shortest_write_us.unwrap_or(0))
     }
 
     /// Whether early commit pays with `leader`, this member, as the leader: it saves a round trip

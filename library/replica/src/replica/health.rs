@@ -32,6 +32,7 @@ pub(super) struct Health {
     favors_early_commit: bool,
     /// The latency of a write without queues in the network, as of the last round.
     unqueued_latency_us: u64,
+    idle_latency_us: u64,
     /// The time at which this member learned of its current leader.
     led_since: Time,
     /// The time at which this member last received bytes of an entry or a snapshot.
@@ -61,6 +62,7 @@ impl Health {
             applicable: Index(0),
             favors_early_commit: false,
             unqueued_latency_us: 0,
+            idle_latency_us: 0,
             led_since: now,
             received_at: now,
             busy_since: now,
@@ -91,6 +93,8 @@ impl Health {
         self.favors_early_commit = self.monitor.favors_early_commit(configuration, status.id);
         self.unqueued_latency_us =
             self.monitor.unqueued_latency_us(configuration, status.id, status.leader_id);
+        self.idle_latency_us =
+            self.monitor.idle_latency_us(configuration, status.id, status.leader_id);
         self.can_lead = is_eligible && status.last_applied >= self.applicable;
         self.applicable = status.commit_index.min(status.persisted_index);
         self.missing_forwards.retain(|&id, _| self.monitor.report_of(id).is_some());
@@ -296,6 +300,10 @@ impl Health {
 
     pub(super) fn unqueued_latency_us(&self) -> u64 {
         self.unqueued_latency_us
+    }
+
+    pub(super) fn idle_latency_us(&self) -> u64 {
+        self.idle_latency_us
     }
 
     pub(super) fn favors_early_commit(&self) -> bool {

@@ -189,6 +189,11 @@ impl Replica {
         self.health.unqueued_latency_us()
     }
 
+    /// Like [`Self::unqueued_latency_us`], but without what the load adds at the disks and CPUs.
+    pub fn idle_latency_us(&self) -> u64 {
+        self.health.idle_latency_us()
+    }
+
     // ---- State ----------------------------------------------------------------------------------
 
     /// Returns the state machine, or `None` while a worker thread has it. That happens only to a

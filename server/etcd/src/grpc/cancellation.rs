@@ -56,7 +56,7 @@ pub(crate) async fn refuse_stream<T>(mut requests: Streaming<T>, status: Status)
 
 /// The conditions under which a call is cancelled: a deadline, the loss of the leader, or both.
 pub(crate) struct Cancellation {
-    deadline: Option<Instant>,
+    pub(crate) deadline: Option<Instant>,
     stream_end: Option<StreamEnd>,
 }
 

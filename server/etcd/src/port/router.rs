@@ -135,12 +135,15 @@ impl Services {
         let mut context = RequestContext::new(reserved.client().clone());
         context.patience = patience;
         context.recording = counted.as_ref().map(|call| call.recording.clone());
-        let mut handle = self.handle.for_request(context, common_name);
         let cancellation = Cancellation::new(
             request.headers(),
             request.uri().path(),
             self.handle.service.fitness(),
         );
+        if let Ok(Some(cancellation)) = &cancellation {
+            context.deadline = cancellation.deadline;
+        }
+        let mut handle = self.handle.for_request(context, common_name);
         let is_stream = matches!(service, Service::Watch) || request.uri().path() == KEEP_ALIVE;
         let request = request.map(|body| {
             let body = Counted::new(body, reserved, self.max_message_bytes);

@@ -173,7 +173,8 @@ impl Service {
     async fn admit(&self, checked: &Checked) -> Result<WritePermit, Error> {
         let bill = checked.bill.as_deref();
         let admission = async {
-            let permit = self.shared.writes.admit(self.client_id(), checked.cost, bill);
+            let deadline = self.context().deadline;
+            let permit = self.shared.writes.admit(self.client_id(), checked.cost, bill, deadline);
             permit.await.map_err(|error| self.not_admitted(error))
         };
         let ((), permit) = tokio::try_join!(biased; self.require_leader(), admission)?;

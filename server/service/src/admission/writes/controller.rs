@@ -28,6 +28,8 @@ pub(super) struct Write {
     estimate: Cost,
     share_bytes: usize,
     payment: Option<Box<Payment>>,
+    /// The time at which the client stops waiting.
+    deadline: Option<Instant>,
 }
 
 /// A write that may be proposed, and must then be [completed](Controller::complete).
@@ -51,6 +53,8 @@ pub(super) enum Outcome {
 pub(super) struct Measured {
     /// The latency that distance and disks explain.
     pub(super) base: Duration,
+    /// The same without any load.
+    pub(super) idle: Duration,
     /// The time for which the write has waited for this member's disk or state machine.
     pub(super) local: Duration,
     /// The index of the last applied entry.
@@ -67,6 +71,8 @@ struct Waiting {
 enum Place {
     Rate(Ticket),
     Window(Ticket),
+    /// Among the late writes, with this deadline.
+    Late(Instant),
 }
 
 /// The writes that wait at one member, or are in flight.
@@ -75,6 +81,10 @@ pub(super) struct Controller {
     window: Window,
     queue: Queue,
     long: LongWrites,
+    /// The writes that would miss their deadlines at the present `latency`. They wait until all
+    /// others are done, or a lasting overload would execute only writes whose clients have left.
+    late: BTreeSet<(Instant, WriteId)>,
+    latency: Duration,
     waiting: BTreeMap<WriteId, Waiting>,
     expiries: BTreeSet<(Instant, WriteId)>,
     last_id: WriteId,
@@ -84,13 +94,19 @@ pub(super) struct Controller {
 }
 
 impl Write {
-    pub(super) fn new(client: ClientId, estimate: Cost, bill: Option<&Bill>) -> Write {
+    pub(super) fn new(
+        client: ClientId,
+        estimate: Cost,
+        bill: Option<&Bill>,
+        deadline: Option<Instant>,
+    ) -> Write {
         let payment = bill.and_then(|bill| Payment::new(bill.clone(), estimate));
         Write {
             client,
             estimate,
             share_bytes: share_bytes(&estimate),
             payment: payment.map(Box::new),
+            deadline,
         }
     }
 }
@@ -107,6 +123,8 @@ impl Controller {
             queue: Queue::new(window.bytes(), window.reserve_bytes()),
             window,
             long: LongWrites::new(),
+            late: BTreeSet::new(),
+            latency: Duration::ZERO,
             waiting: BTreeMap::new(),
             expiries: BTreeSet::new(),
             last_id: WriteId(0),
@@ -127,6 +145,7 @@ impl Controller {
         let Waiting { write, place, .. } = self.take_waiting(id);
         match (place, &write.payment) {
             (Place::Window(ticket), _) => self.queue_of(&write).remove(ticket),
+            (Place::Late(_), _) => {}
             (Place::Rate(ticket), Some(payment)) => self.rates.withdraw(now, payment, ticket),
             (Place::Rate(_), None) => unreachable!("only a write with a bill waits for a rate"),
         }
@@ -150,7 +169,7 @@ impl Controller {
                 delay: latency.saturating_sub(measured.base + measured.local),
                 base_delay: measured.base,
             };
-            self.window.on_completed(sample, latency, measured.local);
+            self.window.on_completed(sample, latency, measured.idle);
             self.queue.capacity = self.window.bytes();
             self.queue.reserve = self.window.reserve_bytes();
         }
@@ -164,6 +183,7 @@ impl Controller {
         self.queue_of(write).release(&admitted.slot, counted);
         if let Outcome::Executed(work) = outcome {
             self.executed_at = now;
+            self.latency = latency;
             if counted.min(write.share_bytes) > LONG_BYTES {
                 let taken = latency.saturating_sub(measured.base);
                 self.long.on_executed(now, work, taken, measured.applied);
@@ -181,7 +201,7 @@ impl Controller {
                 return Some((id, Ok(admitted)));
             }
         }
-        if let Some((id, slot)) = self.queue.pop().or_else(|| self.long.queue.pop()) {
+        if let Some((id, slot)) = self.pop(now).or_else(|| self.long.queue.pop()) {
             let write = self.take_waiting(id).write;
             return Some((id, Ok(self.admit(now, write, slot))));
         }
@@ -242,6 +262,26 @@ impl Controller {
         None
     }
 
+    /// Returns the next write for the window, if there is room.
+    fn pop(&mut self, now: Instant) -> Option<(WriteId, Slot)> {
+        while let Some(id) = self.queue.peek()
+            && let Some(waiting) = self.waiting.get_mut(&id)
+            && let Place::Window(ticket) = waiting.place
+            && let Some(deadline) = waiting.write.deadline.filter(|&it| it < now + self.latency)
+        {
+            self.queue.remove(ticket);
+            self.late.insert((deadline, id));
+            waiting.place = Place::Late(deadline);
+        }
+        self.queue.pop().or_else(|| {
+            // The other members may have a better use for the links.
+            let is_idle = self.queue.in_flight_bytes() == 0;
+            let &(_, id) = self.late.last().filter(|it| is_idle || it.0 >= now + self.latency)?;
+            let Write { client, share_bytes, .. } = self.waiting[&id].write;
+            Some((id, self.queue.take_spare(client, share_bytes)?))
+        })
+    }
+
     fn queue_of(&mut self, write: &Write) -> &mut Queue {
         if write.share_bytes > LONG_BYTES { &mut self.long.queue } else { &mut self.queue }
     }
@@ -256,8 +296,8 @@ impl Controller {
         while let Some(&(_, id)) = self.expiries.first().filter(|(at, _)| *at <= now) {
             let limit = match self.waiting[&id].place {
                 Place::Rate(_) => Limit::WriteRate,
-                Place::Window(_) if stalls_at <= now => Limit::Writes,
-                Place::Window(_) => {
+                Place::Window(_) | Place::Late(_) if stalls_at <= now => Limit::Writes,
+                Place::Window(_) | Place::Late(_) => {
                     let waiting = self.take_waiting(id);
                     self.put_waiting(id, Waiting { expires: Some(stalls_at), ..waiting });
                     continue;
@@ -270,6 +310,9 @@ impl Controller {
     }
 
     fn put_waiting(&mut self, id: WriteId, waiting: Waiting) {
+        if let Place::Late(deadline) = waiting.place {
+            self.late.insert((deadline, id));
+        }
         self.expiries.extend(waiting.expires.map(|at| (at, id)));
         self.waiting.insert(id, waiting);
     }
@@ -278,6 +321,9 @@ impl Controller {
         let waiting = self.waiting.remove(&id).expect("the write is waiting");
         if let Some(at) = waiting.expires {
             self.expiries.remove(&(at, id));
+        }
+        if let Place::Late(deadline) = waiting.place {
+            self.late.remove(&(deadline, id));
         }
         waiting
     }

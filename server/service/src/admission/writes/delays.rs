@@ -12,6 +12,7 @@ use tokio::time::{Duration, Instant};
 #[derive(Default)]
 pub(super) struct Delays {
     unqueued_us: AtomicU64,
+    idle_us: AtomicU64,
     local_us: AtomicU64,
     applied: AtomicU64,
 }
@@ -25,6 +26,11 @@ impl Delays {
     /// The latency that distance and disks explain.
     pub(super) fn unqueued(&self) -> Duration {
         Duration::from_micros(self.unqueued_us.load(Relaxed))
+    }
+
+    /// The latency that distance and disks would cause without any load.
+    pub(super) fn idle(&self) -> Duration {
+        Duration::from_micros(self.idle_us.load(Relaxed))
     }
 
     /// The total time so far in which writes have waited for this member's disk or state machine.
@@ -47,6 +53,7 @@ impl DelayReporter {
 
     pub(crate) fn after_batch(&mut self, replica: &Replica) {
         self.delays.unqueued_us.store(replica.unqueued_latency_us(), Relaxed);
+        self.delays.idle_us.store(replica.idle_latency_us(), Relaxed);
         self.delays.applied.store(replica.node().log().last_applied().0, Relaxed);
         if let Some(since) = self.waiting_since {
             self.delays.local_us.fetch_add(since.elapsed().as_micros() as u64, Relaxed);

@@ -102,8 +102,9 @@ impl WriteAdmission {
         client: ClientId,
         estimate: Cost,
         bill: Option<&Bill>,
+        deadline: Option<Instant>,
     ) -> Result<WritePermit, Error> {
-        let admitted = match self.arrive(Write::new(client, estimate, bill)) {
+        let admitted = match self.arrive(Write::new(client, estimate, bill, deadline)) {
             Ok(admitted) => admitted,
             Err(mut waiter) => (&mut waiter.decision).await?.map_err(|limit| self.refuse(limit))?,
         };
@@ -259,6 +260,7 @@ impl Drop for WritePermit {
         let local = admission.delays.local().saturating_sub(*local_before);
         let measured = Measured {
             base: admission.delays.unqueued(),
+            idle: admission.delays.idle(),
             local,
             applied: admission.delays.applied(),
         };

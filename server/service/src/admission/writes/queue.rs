@@ -57,6 +57,17 @@ impl Queue {
         slot.ok_or_else(|| self.waiting.push(client, bytes, (id, bytes)))
     }
 
+    /// The next waiting write.
+    pub(super) fn peek(&self) -> Option<WriteId> {
+        self.waiting.peek().map(|(_, &(id, _))| id)
+    }
+
+    /// Admits a write that is not in the queue, if there is room that no other write wants.
+    pub(super) fn take_spare(&mut self, client: ClientId, bytes: usize) -> Option<Slot> {
+        let is_spare = self.waiting.len() == 0 && self.used < self.capacity;
+        is_spare.then(|| self.take(client, bytes, true))?
+    }
+
     /// Admits the next waiting write, if there is room.
     pub(super) fn pop(&mut self) -> Option<(WriteId, Slot)> {
         let (ticket, &(id, bytes)) = self.waiting.peek()?;

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use tenure_net::DelaySample;
 use tenure_store::{DeleteRangeRequest, PutRequest, QuotaCommand, Store};
 
 use super::window::{MAX_BYTES, share_bytes};
@@ -22,13 +23,14 @@ struct Request {
     command: Command,
     estimate: Cost,
     outcome: Outcome,
+    timeout: Option<Duration>,
 }
 
 impl Request {
     fn new(command: Command, added_bytes: usize) -> Request {
         let estimate = Cost::estimate(&command, None);
         let outcome = Outcome::Executed(work(added_bytes));
-        Request { client: from(1, 1), payer: None, command, estimate, outcome }
+        Request { client: from(1, 1), payer: None, command, estimate, outcome, timeout: None }
     }
 
     fn by(self, client: ClientId) -> Request {
@@ -115,11 +117,12 @@ impl Member {
 
     /// Returns the number of the write.
     fn send(&mut self, request: &Request) -> usize {
-        let Request { client, payer, ref command, estimate, outcome } = *request;
+        let Request { client, payer, ref command, estimate, outcome, timeout } = *request;
         let bill = self.controller.rates().bill(payer, command, Cost::estimate(command, None));
         let number = self.ends.len();
         self.ends.push(None);
-        match self.controller.arrive(self.now, Write::new(client, estimate, bill.as_ref())) {
+        let write = Write::new(client, estimate, bill.as_ref(), timeout.map(|it| self.now + it));
+        match self.controller.arrive(self.now, write) {
             Ok(admitted) => self.propose(admitted, number, outcome, estimate),
             Err(id) => drop(self.waiting.insert(id, (number, outcome, estimate))),
         }
@@ -208,6 +211,45 @@ fn a_burst_of_any_length_is_served_at_the_speed_of_the_log() {
     let latencies = Member::new(10_000_000).run(&put(MB), 600);
     assert!(latencies.iter().all(Result::is_ok));
     assert_eq!(latencies[599].map(|latency| latency.as_secs()), Ok(60));
+}
+
+#[test]
+fn under_a_lasting_overload_the_log_works_for_clients_that_still_wait() {
+    // The log takes five writes a second, and the client sends ten.
+    let mut member = Member::new(5 * share_bytes(&put(4000).estimate) as u32);
+    let request = Request { timeout: Some(3 * SECOND), ..put(4000) };
+    let began = member.now;
+    let sent_at = |number: usize| began + SECOND * number as u32 / 10;
+    for number in 0..600 {
+        while member.log.front().is_some_and(|&(ends, ..)| ends <= sent_at(number)) {
+            member.step();
+        }
+        member.now = sent_at(number);
+        member.send(&request);
+    }
+    let is_in_time = |number: &usize| {
+        member.ends[*number].is_some_and(|(ended, _)| ended <= sent_at(*number) + 3 * SECOND)
+    };
+    let in_time = (300..500).filter(is_in_time).count();
+    assert!(in_time >= 50, "{in_time} of 200");
+    while member.step() {}
+    assert!(member.ends.iter().all(|end| matches!(end, Some((_, None)))), "none is refused");
+}
+
+#[test]
+fn a_slow_disk_under_load_does_not_enlarge_the_window() {
+    let mut window = window::Window::new(SECOND);
+    let latency = SECOND / 5;
+    let mut settle = |idle| {
+        for _ in 0..100 {
+            let (bytes, delay) = (window.bytes(), Duration::ZERO);
+            let sample = DelaySample { bytes, in_flight_bytes: bytes, delay, base_delay: latency };
+            window.on_completed(sample, latency, idle);
+        }
+        window.bytes()
+    };
+    assert_eq!(settle(SECOND / 1000) >> 20, 1);
+    assert_eq!(settle(latency), MAX_BYTES, "distance does");
 }
 
 #[test]
@@ -377,7 +419,7 @@ async fn a_task_is_woken_at_its_rate_and_a_cancelled_one_leaves_nothing_behind()
     tokio::spawn(admission.clone().keep_time());
     let Request { client, command, estimate, .. } = put(1);
     let bill = admission.bill(Some(ANN), &command, estimate);
-    let admit = || admission.admit(client, estimate, bill.as_deref());
+    let admit = || admission.admit(client, estimate, bill.as_deref(), None);
     let began = Instant::now();
     admit().await.expect("nobody waits").complete(Ok(work(1)));
     assert!(timeout_at(began + SECOND / 2, admit()).await.is_err());

@@ -64,12 +64,11 @@ impl Window {
         self.bytes.min(QUEUE_BYTES) / 2
     }
 
-    /// Follows the delay of a write that has completed with this whole `latency`, of which it has
-    /// spent the time `local` waiting for this member itself.
-    pub(super) fn on_completed(&mut self, sample: DelaySample, latency: Duration, local: Duration) {
-        // The base delay rises on a busy member, where more writes would only wait to be applied.
-        let unqueued_time = sample.base_delay.min(latency.saturating_sub(local));
-        let unqueued = unqueued_time.div_duration_f64(latency).min(1.0);
+    /// Follows the delay of a write that has completed with this whole `latency`, which would
+    /// have been `idle` without any load.
+    pub(super) fn on_completed(&mut self, sample: DelaySample, latency: Duration, idle: Duration) {
+        // The base delay rises with the load on the disks, for which more writes would only wait.
+        let unqueued = idle.div_duration_f64(latency).min(1.0);
         let max_bytes =
             MAX_BYTES.min((sample.in_flight_bytes as f64 * unqueued) as usize + QUEUE_BYTES);
         // On a long link, TCP takes a round trip to repair each loss, which is no sign of a queue.
