@@ -132,6 +132,20 @@ def test_a_starved_follower_refuses_requests(sandbox):
     wait_serving(starved)
 
 
+def test_a_member_that_restarts_without_peers_attracts_no_requests(sandbox, system):
+    """The clients have all endpoints, and their requests require a leader."""
+    network = RoutedNetwork(sandbox, system)
+    _, *followers = network.elect()
+    restarted = max(followers, key=lambda member: member.number)
+    restarted.kill()
+    restarted.filter("input", "tcp dport 2380 drop")
+    restarted.filter("output", "tcp dport 2380 drop")
+    restarted.start()
+    endpoints = ",".join(member.address for member in network.members)
+    figures = network.measure([], "-bytes=10", "-for=15s", "-require-leader", *[endpoints] * 3)
+    assert figures.puts_percent == figures.reads_percent == 100
+
+
 def test_a_restarted_member_attracts_no_requests(sandbox, system):
     """A follower needs 16 s to catch up, and the clients have all endpoints."""
     network = RoutedNetwork(sandbox, system)

@@ -95,6 +95,7 @@ func main() {
 	valueBytes := flag.Int("bytes", 16000, "the size of each value")
 	largeBytes := flag.Int("large", 0, "the size of one more value, which is put at the first endpoint")
 	zooKeeper := flag.Bool("zookeeper", false, "also hold a ZooKeeper session at each host")
+	requireLeader := flag.Bool("require-leader", false, "send the puts with WithRequireLeader")
 	flag.Parse()
 	background := context.Background()
 
@@ -118,6 +119,9 @@ func main() {
 	for number := range int(*duration / interval) {
 		client := clients[number%len(clients)]
 		put := func(ctx context.Context) error {
+			if *requireLeader {
+				ctx = clientv3.WithRequireLeader(ctx)
+			}
 			_, err := client.Put(ctx, "value", strings.Repeat("x", *valueBytes))
 			return err
 		}
