@@ -138,6 +138,9 @@ impl Client {
                     response = stream.receive::<LeaseKeepAliveResponse>() => {
                         let Ok(response) = response else { break };
                         let ttl = Duration::from_secs(response.ttl.max(0) as u64);
+                        if ttl < TTL {
+                            tracing::info!("client: {} has got a TTL of {ttl:?}", self.name);
+                        }
                         due = Instant::now() + ttl / 3;
                         let _ = ttls.send(ttl);
                     }
