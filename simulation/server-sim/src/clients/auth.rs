@@ -311,10 +311,17 @@ impl Administrator {
         self.make(change).await;
         self.denied.push(Some(token));
         if !matches!(change, Change::RevokeRole(_)) {
-            let result = client?.log_in(user, PASSWORD).await;
-            self.require_denied(&result, || {
-                format!("the old password is accepted after {change:?}")
-            });
+            let client = client?;
+            let what = || format!("the old password is accepted after {change:?}");
+            match client.log_in(user, PASSWORD).await {
+                // A member without a leader judges by its own users, for reads of its own state.
+                Ok(token) if token.starts_with("local:") => {
+                    let kind = self.random.pick(&[Probe::Get, Probe::Put]);
+                    let result = probe(&client.with_token(Some(&token)), kind, SECRET).await;
+                    self.require_denied(&result, what);
+                }
+                result => self.require_denied(&result, what),
+            }
         }
         Some(())
     }
