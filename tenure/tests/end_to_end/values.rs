@@ -158,6 +158,7 @@ async fn every_kind_of_read_finds_its_values_after_a_crash() {
         client.kv.clone().range(request).await.expect("a list").into_inner().kvs.remove(0);
     assert!(highest.value == (0..KEYS).map(value).max().expect("some"));
 
+    let cached = member.metric("tenure_memory_bytes", "cache").await;
     let mut watcher = Watcher::open(member.client_port).await.expect("a stream");
     watcher.create(WatchCreateRequest { prev_kv: true, ..prefix("k", first + 1) });
     let mut events = Vec::new();
@@ -168,6 +169,7 @@ async fn every_kind_of_read_finds_its_values_after_a_crash() {
         assert!(event.kv.expect("a pair").value == value(100 + number));
         assert!(event.prev_kv.expect("a pair").value == value(number));
     }
+    assert_eq!(member.metric("tenure_memory_bytes", "cache").await, cached, "it is for reads");
 
     assert!(!swap(&client, value(0)).await && swap(&client, value(100)).await);
     let touch = PutRequest {
