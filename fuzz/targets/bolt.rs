@@ -13,8 +13,7 @@ use tenure_fuzz::edited;
 static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let pair =
         |number: u32| (Bytes::copy_from_slice(&number.to_be_bytes()), Bytes::from_static(&[7; 40]));
-    let bucket =
-        |name, count| Bucket::new(name, move || (0..count).map(pair));
+    let bucket = |name, count| Bucket::new(name, move || (0..count).map(pair));
     let mut bytes = Vec::new();
     let Ok(()) = File::new(vec![bucket("key", 300), bucket("meta", 3)]).write(|piece| {
         bytes.extend_from_slice(&piece);
