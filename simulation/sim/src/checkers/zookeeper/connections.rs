@@ -21,7 +21,7 @@ use crate::checkers::kv::user_model::UserModel;
 use crate::checkers::violation::CheckResult;
 use crate::observation::{Activity, Fault, Observation, Traffic};
 use crate::rule::Rule;
-use crate::workload::{Content, Frame};
+use crate::workload::{Attempt, Content, Fate, Frame, WriteName};
 
 const PPM: u64 = 1_000_000;
 
@@ -81,7 +81,18 @@ impl Checker for Connections {
             }
             Observation::Workload(Activity::Committed { entry, time, caller, content, .. }) => {
                 match content {
-                    Content::Nothing | Content::Configuration(_) => {
+                    // A write that the replica's table of keys answers is a no-op for the store.
+                    Content::Nothing
+                    | Content::Configuration(_)
+                    | Content::Operation(
+                        _,
+                        _,
+                        Some(Attempt {
+                            name: WriteName::Key { .. },
+                            fate: Fate::Replay | Fate::Reused | Fate::Full,
+                            ..
+                        }),
+                    ) => {
                         self.model.on_no_op(entry.term.0, time.0);
                     }
                     Content::Command(command) if self.users.allows(*caller, content) => {
