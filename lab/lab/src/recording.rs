@@ -1,5 +1,5 @@
 //! The recording of a run, from which the page can draw any moment. `docs/internals/laboratory.md`
-//! describes its JSON format.
+//! says how to get one as JSON.
 
 use serde::{Serialize, Serializer};
 
@@ -131,8 +131,8 @@ pub struct Verdict {
     /// The time of the violation, in microseconds.
     #[serde(rename = "t")]
     pub at_us: u64,
-    /// The name of the checker, as in docs/internals/simulation.md. For a protocol other than Raft,
-    /// the name of the violated rule.
+    /// The name of the checker, as in the simulator's reports. For a protocol other than Raft, the
+    /// name of the violated rule.
     pub checker: &'static str,
     /// The definition of the rule, if the Raft tester has checked it; otherwise empty.
     pub statement: &'static str,

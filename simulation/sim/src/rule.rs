@@ -1,4 +1,4 @@
-//! The names of the rules that the checkers enforce. `docs/internals/simulation.md` states them.
+//! The names of the rules that the checkers enforce. Each checker states its own.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,5 +1,5 @@
-//! The rules for whole servers. docs/internals/server-simulation.md states each of them. A run of
-//! real processes checks those that its clients can judge.
+//! The rules for whole servers. docs/internals/server-simulation.md says where each is stated. A
+//! run of real processes checks those that its clients can judge.
 
 /// Declares the enum `Rule`, with the list of its variants and their names.
 macro_rules! rules {

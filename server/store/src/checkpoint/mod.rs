@@ -2,7 +2,7 @@
 //!
 //! A [`Writer`] turns a snapshot into blocks; a [`Reader`] validates every byte of the blocks and
 //! builds a store. The caller decides where the bytes are stored, under which name, and when they
-//! are synced. The format is described byte by byte in `docs/internals/checkpoint-format.md`.
+//! are synced. `docs/internals/checkpoint-format.md` describes the format.
 //!
 //! A checkpoint is a sequence of **parts**. The first holds the complete state at some revision;
 //! each further part holds the changes since the part before it, so that a large state that changes

@@ -5,7 +5,7 @@
 //!
 //! The network is the set of all messages that were ever sent: any of them may be delivered at any
 //! time, repeatedly or never. The search is breadth first, so a counterexample is a shortest one.
-//! `docs/internals/simulation.md` lists the bounds and the numbers of states.
+//! `docs/internals/simulation.md` lists the numbers of states.
 //!
 //! ```
 //! use tenure_sim::exhaustive::{Scenario, search};

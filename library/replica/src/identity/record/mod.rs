@@ -6,7 +6,7 @@
 //! ```text
 //! body    = cluster:8 member:8 directory:8 incarnation:8 incarnation_id:8… history
 //!           forced:1 forcing:1 fault state_machine token cluster peer_urls founders contact… pin…
-//! history = id:8 initial_state:1+8 forced:1 replaced:8… recovery:8
+//! history = id:8 initial_state:1+8 forced_by:8 replaced:8… recovery:8
 //! fault   = 0 | kind:1 peer:8 [text text]
 //! contact = id:8 info
 //! pin     = id:8 directory:8 incarnation:8 incarnation_id:8 acknowledged committed
