@@ -95,7 +95,7 @@ fn voters_hash(configuration: &Configuration) -> u32 {
 
 /// Returns the part of a configuration that defines its quorums.
 pub(crate) fn only_voters(configuration: &Configuration) -> Configuration {
-    let Configuration { voters, old_voters, .. } = configuration;
-    let (voters, old_voters) = (voters.clone(), old_voters.clone());
+    let voters = configuration.voters.clone();
+    let old_voters = configuration.old_voters.clone();
     Configuration { voters, old_voters, ..Configuration::default() }
 }

@@ -76,7 +76,9 @@ impl Values<'_> {
             Value::Stored(stored) => stored,
         };
         // Files can overlap. The block is then kept, or it would be read again for each value.
-        if let Some(file) = stored.file.as_ref().filter(|_| self.ahead.is_empty()) {
+        if self.ahead.is_empty()
+            && let Some(file) = &stored.file
+        {
             self.ahead = file.read_ahead(reference.revision).into();
         }
         self.take_ahead(reference).map_or_else(|| (self.read)(&stored), Ok)

@@ -242,7 +242,8 @@ fn a_slow_disk_under_load_does_not_enlarge_the_window() {
     let latency = SECOND / 5;
     let mut settle = |idle| {
         for _ in 0..100 {
-            let (bytes, delay) = (window.bytes(), Duration::ZERO);
+            let bytes = window.bytes();
+            let delay = Duration::ZERO;
             let sample = DelaySample { bytes, in_flight_bytes: bytes, delay, base_delay: latency };
             window.on_completed(sample, latency, idle);
         }

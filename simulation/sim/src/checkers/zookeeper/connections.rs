@@ -81,7 +81,7 @@ impl Checker for Connections {
             }
             Observation::Workload(Activity::Committed { entry, time, caller, content, .. }) => {
                 match content {
-                    // A write that the replica's table of keys answers is a no-op for the store.
+                    // The store sees a write that the replica replays or refuses as a no-op.
                     Content::Nothing
                     | Content::Configuration(_)
                     | Content::Operation(
